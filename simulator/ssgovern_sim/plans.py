@@ -55,9 +55,9 @@ def with_knobs(knobs: Mapping[str, int]) -> Iterator[None]:
     root = Path(limits.__file__).parent
     modules: list[object] = [limits, streams, WalRecovery]
     for folder in ("sdk", "capabilities", "protocols"):
-        names = sorted(each.parent.name for each in root.glob(f"{folder}/*/limits.py"))
+        names = sorted(path.parent.name for path in root.glob(f"{folder}/*/limits.py"))
         modules += (import_module(f"ssgovern.{folder}.{name}.limits") for name in names)
-    owners = {name: next(each for each in modules if hasattr(each, name)) for name in knobs}
+    owners = {name: next(module for module in modules if hasattr(module, name)) for name in knobs}
     before = {name: getattr(owner, name) for name, owner in owners.items()}
     for name, value in knobs.items():
         setattr(owners[name], name, value)

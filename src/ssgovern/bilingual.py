@@ -58,7 +58,7 @@ class Catalog(Enum):
         for member in cls if depth and language != "en" else ():
             shape, names = _shape(member._value_.en)
             if found := shape.fullmatch(sentence):
-                parts = (cls.translate(each, language, depth - 1) for each in found.groups())
+                parts = (cls.translate(group, language, depth - 1) for group in found.groups())
                 named = list(zip(names, parts, strict=True))
                 texts = (part for name, part in named if not name)
                 return member._value_.of(language).format(*texts, **dict(named))

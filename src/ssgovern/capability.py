@@ -81,7 +81,10 @@ def built_in() -> Mapping[str, AnyCapability]:
     packages = ["ssgovern.gateway"]
     for folder in map(import_module, _FOLDERS):
         packages += (e.name for e in pkgutil.iter_modules(folder.__path__, f"{folder.__name__}."))
-    found = {each.name: each for each in (import_module(name).CAPABILITY for name in packages)}
+    found = {
+        capability.name: capability
+        for capability in (import_module(name).CAPABILITY for name in packages)
+    }
     return {name: found[name] for name in (*_LISTED_FIRST, *sorted(found))}
 
 
@@ -92,7 +95,7 @@ def capabilities() -> Mapping[str, AnyCapability]:
     Raises ConfigError if a package's capability is invalid.
     """
     found = dict(built_in())
-    for entry in sorted(entry_points(group=ENTRY_POINTS), key=lambda each: each.name):
+    for entry in sorted(entry_points(group=ENTRY_POINTS), key=lambda point: point.name):
         capability = _load_entry_point(entry)
         _check(capability, found, entry)
         found[capability.name] = capability
@@ -120,14 +123,14 @@ def _check(
             f"{_describe(entry)}: there is another one called {name!r}: uninstall one"
         )
     rights = {*capability.actions, capability.reads, *sum(capability.roles.values(), ())} - {""}
-    foreign = sorted(each for each in rights if not each.startswith(f"{name}-"))
+    foreign = sorted(right for right in rights if not right.startswith(f"{name}-"))
     unknown = sorted(rights - {*capability.actions})
     if foreign or unknown:
         raise ConfigError(
             f"{_describe(entry)}: rights {', '.join(foreign or unknown)}: its rights are listed in"
             f" `actions` and begin with {name}-"
         )
-    commands = {each for other in found.values() for each in other.commands}
+    commands = {command for other in found.values() for command in other.commands}
     if taken := sorted(commands & {*capability.commands}):
         raise ConfigError(f"{_describe(entry)}: there is a command {taken[0]!r} already")
 

@@ -62,7 +62,7 @@ def looks_like(raw: bytes) -> str:
         text = raw.decode("gb18030")
     except UnicodeDecodeError:
         return "Latin-1 or another old encoding"
-    has_han = any("\u4e00" <= each <= "\u9fff" for each in text)
+    has_han = any("\u4e00" <= character <= "\u9fff" for character in text)
     return "GBK (GB 18030)" if has_han else "Latin-1 or another old encoding"
 
 

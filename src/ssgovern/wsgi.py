@@ -124,7 +124,7 @@ def _warn_of_uwsgi() -> None:
     if uwsgi is None or not hasattr(uwsgi, "opt"):
         return
     missing = [] if uwsgi.has_threads else ["--enable-threads"]
-    if uwsgi.worker_id() == 0 and not any("fork-hooks" in each for each in uwsgi.opt):
+    if uwsgi.worker_id() == 0 and not any("fork-hooks" in option for option in uwsgi.opt):
         missing.append("--lazy-apps")
     if missing:
         _logger.error(

@@ -307,19 +307,19 @@ class Life:
                         id=name,
                         host=self.plan.name,
                         port=80,
-                        weight=each.weight,
-                        metadata=each.metadata,
-                        ephemeral=each.ephemeral,
+                        weight=instance.weight,
+                        metadata=instance.metadata,
+                        ephemeral=instance.ephemeral,
                     ),
                 )
-                for (key, name), each in wanted.items()
+                for (key, name), instance in wanted.items()
             )
         )
         if isinstance(outcomes, SsGovernError):
             return
-        for ((key, name), each), outcome in zip(wanted.items(), outcomes, strict=True):
+        for ((key, name), instance), outcome in zip(wanted.items(), outcomes, strict=True):
             if isinstance(outcome, Registration):
-                self._registered(key, name, each, outcome, floors[key])
+                self._registered(key, name, instance, outcome, floors[key])
 
     def _registered(
         self,

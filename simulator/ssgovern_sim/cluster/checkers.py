@@ -240,8 +240,8 @@ class ClusterChecker(Claims):
         newest = position.revision == ledger.revision
         for key, service in state.services.items():
             held = {
-                each.id: instance_from_wire(model_pb2.Instance.FromString(each.encoded))
-                for each in service.instances.values()
+                instance.id: instance_from_wire(model_pb2.Instance.FromString(instance.encoded))
+                for instance in service.instances.values()
             }
             if held != ledger.at(key, position.revision):
                 self.fail(
@@ -249,7 +249,9 @@ class ClusterChecker(Claims):
                     f"{difference(dict(ledger.at(key, position.revision)), held)}"
                 )
             if newest:
-                owners = {each.id: each.session_id for each in service.instances.values()}
+                owners = {
+                    instance.id: instance.session_id for instance in service.instances.values()
+                }
                 now = ledger.services[key].now if key in ledger.services else {}
                 right = {name: owned.session_id for name, owned in now.items()}
                 self.expect(owners == right, f"D3: {who}: owners in {key} are wrong")
@@ -271,11 +273,13 @@ class ClusterChecker(Claims):
                 # `check_state` reports the missing instances.
                 continue
             for name, owners in history.owners.items():
-                held_by = [each.session_id for each in service.owners_of(service.instances[name])]
-                if held_by != [each.session_id for each in owners]:
+                held_by = [owner.session_id for owner in service.owners_of(service.instances[name])]
+                if held_by != [owned.session_id for owned in owners]:
                     self.fail(f"D1: {who}: {key} {name}: owners {held_by}, not {owners}")
-            out = sorted(name for name, each in service.decisions.items() if each.out_of_service)
-            if out != sorted(name for name, each in history.decided.items() if each.out):
+            out = sorted(
+                name for name, decision in service.decisions.items() if decision.out_of_service
+            )
+            if out != sorted(name for name, decisions in history.decided.items() if decisions.out):
                 self.fail(f"D1: {who}: {key}: out of service {out}, not {history.decided}")
 
     def _check_catch_up(self, state: ShardState) -> None:
@@ -425,7 +429,10 @@ class ClusterChecker(Claims):
             if ledger.services or node.states[shard].services:
                 self.check_state(node.states[shard], watch.process.name)
         listed = [
-            key for state in node.states for key, each in state.services.items() if each.instances
+            key
+            for state in node.states
+            for key, service in state.services.items()
+            if service.instances
         ]
         self.expect(
             node.registry.directory._keys == sorted(listed),

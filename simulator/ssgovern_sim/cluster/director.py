@@ -184,13 +184,18 @@ class Director:
 
     def relies_on(self, client: Process, node: Process) -> bool:
         """Whether a client believes that one of its subscriptions at this node is up to date."""
-        watches = [each._watch for each, _ in self.stage.lives[client.name].subscriptions]
+        watches = [
+            subscription._watch for subscription, _ in self.stage.lives[client.name].subscriptions
+        ]
         feeds = [feed for watch in watches if watch is not None for feed in watch.serving.values()]
         return any(feed.is_current and feed.feeder.node_id == self.number(node) for feed in feeds)
 
     def is_current(self, client: Process) -> bool:
         """Whether all lists of a client are current."""
-        return all(each.is_current for each, _ in self.stage.lives[client.name].subscriptions)
+        return all(
+            subscription.is_current
+            for subscription, _ in self.stage.lives[client.name].subscriptions
+        )
 
     def copies_for(self, client: Process) -> list[Process]:
         """Return the in-sync nodes of the shard that holds a client's instance, primary first.

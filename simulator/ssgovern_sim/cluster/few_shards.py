@@ -53,6 +53,6 @@ def _replace(old: Mapping[str, int], new: Mapping[str, int]) -> None:
         if "shard_of" in module.__dict__:
             # Clear the caches of every module that uses `shard_of`, because they may hold shard
             # numbers that were computed for the old shard count.
-            for each in module.__dict__.values():
-                if isinstance(each, type(slots.shard_of)):
-                    each.cache_clear()
+            for attribute in module.__dict__.values():
+                if isinstance(attribute, type(slots.shard_of)):
+                    attribute.cache_clear()

@@ -338,9 +338,9 @@ class ClusterRun:
             return
         gone = {watch.plan.address for watch in self._watches if watch.plan.number in state.retired}
         if gone.intersection(self._stage.addresses):
-            stay = tuple(each for each in self._stage.addresses if each not in gone)
+            stay = tuple(address for address in self._stage.addresses if address not in gone)
             # If every seed has left, an operator would give clients the nodes that joined later.
-            joined = (each.plan for each in self._watches if each.plan.number in state.nodes)
+            joined = (watch.plan for watch in self._watches if watch.plan.number in state.nodes)
             self._stage.addresses = stay or tuple(plan.address for plan in joined)
 
     def _settle(self) -> bool:
@@ -382,11 +382,11 @@ class ClusterRun:
     def _has_recovered(self) -> bool:
         """Whether shards are at rest, no packet is being resent, and all clients made progress."""
         machines = self._world.machines.values()
-        if any(end.is_retransmitting() for each in machines for end in each.endpoints):
+        if any(end.is_retransmitting() for machine in machines for end in machine.endpoints):
             return False
         alive = {client.name for client in self._clients if client.alive}
         successes = {name: life.successes_in_calm for name, life in self._stage.lives.items()}
-        successes |= {name: each.done_in_calm for name, each in self._recorders.items()}
+        successes |= {name: recorder.done_in_calm for name, recorder in self._recorders.items()}
         return self._judge.is_at_rest() and all(successes.get(name, 1) for name in alive)
 
     def _has_converged(self) -> bool:
@@ -499,7 +499,9 @@ class ClusterRun:
             f"L1: terms went from {term} to {self.checker.term} in 30 s under "
             f"{self._scenario.lasting}",
         )
-        done = {name: each.done_in_calm for name, each in self._recorders.items()}
+        done = {
+            name: client_recorder.done_in_calm for name, client_recorder in self._recorders.items()
+        }
         self.checker.expect(
             all(done.values()),
             f"L1: a recorder made no progress under {self._scenario.lasting}: {done}",

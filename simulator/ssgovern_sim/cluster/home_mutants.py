@@ -76,7 +76,11 @@ def passes_net_changes(taps: Taps) -> None:
     def make(on_delta: Method) -> object:
         def net(topic: RelayedTopic, at: object, new: object, gone: list[str], last: int) -> object:
             return on_delta(
-                topic, at, new, [each for each in gone if each in topic.documents], last
+                topic,
+                at,
+                new,
+                [document_id for document_id in gone if document_id in topic.documents],
+                last,
             )
 
         return net

@@ -250,7 +250,7 @@ class ClusterNemesis:
         # Skip a node that is the only voter. With an empty disk it would found a new cluster, and
         # no peer could prevent that.
         is_alone = self._scenario.topology.candidates == 1 and node is self._nodes[0]
-        if is_alone or any(self.stand_ins.has_wrong_disk(each) for each in self._nodes):
+        if is_alone or any(self.stand_ins.has_wrong_disk(process) for process in self._nodes):
             return
         if not self._is_member(node):
             # Skip a node that has not joined yet. The cluster has no record of its disk, and so
@@ -271,7 +271,7 @@ class ClusterNemesis:
     def _lost_disk(self) -> None:
         """Destroy a node and its disk permanently, and set up a replacement."""
         node = self._some_node()
-        if not node.alive or any(self.stand_ins.has_wrong_disk(each) for each in self._nodes):
+        if not node.alive or any(self.stand_ins.has_wrong_disk(process) for process in self._nodes):
             return
         fresh = self._replace(self._watch(node))
         if fresh is not None:
@@ -326,7 +326,7 @@ class ClusterNemesis:
     def _isolate_fully(self) -> None:
         node = self._some_node()
         self._cut_pairs(
-            [(node, each) for each in (*self._nodes, *self._clients) if each is not node]
+            [(node, process) for process in (*self._nodes, *self._clients) if process is not node]
         )
 
     def _isolate_node(self, node: Process | None) -> None:
@@ -546,7 +546,7 @@ class ClusterNemesis:
         self.counts[fault] += 1
         targets = [self._primary(), self._controller(), self._some_node()]
         node = self._rng.choice([target for target in targets if target is not None])
-        other = self._rng.choice([each for each in self._nodes if each is not node])
+        other = self._rng.choice([process for process in self._nodes if process is not node])
         self._world.note(f"{fault} {node.name}")
         match fault:
             case "dead_node":
@@ -559,7 +559,9 @@ class ClusterNemesis:
                 self._watch(node).on_down()
                 self.stand_ins.begin_mute(node)
             case "isolated_node":
-                self._cut([(node, each) for each in self._nodes if each is not node], both=True)
+                self._cut(
+                    [(node, process) for process in self._nodes if process is not node], both=True
+                )
             case "one_way_cut":
                 self._cut([(node, other)], both=False)
             case "no_link":

@@ -50,7 +50,7 @@ def snapshot_misses_newest(taps: Taps) -> None:
 
     def lagging(state: ShardState) -> Captured:
         captured = capture(state)
-        services = (each._replace(entries=each.entries[:-1]) for each in captured.services)
+        services = (service._replace(entries=service.entries[:-1]) for service in captured.services)
         return captured._replace(services=tuple(services))
 
     taps.replace(snapshot_driver, "capture", lambda _: lagging)

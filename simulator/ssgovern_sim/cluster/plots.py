@@ -390,9 +390,13 @@ def _vanishes_under_idlers(d: Director) -> Steps:
     idlers = d.clients_of("idler")
 
     def quiet_followers(node: Process) -> list[Process]:
-        return [each for each in idlers if d.is_quiet_at(each, node) and d.relies_on(each, node)]
+        return [
+            process
+            for process in idlers
+            if d.is_quiet_at(process, node) and d.relies_on(process, node)
+        ]
 
-    primaries = [d.copies_for(each)[0] for each in idlers]
+    primaries = [d.copies_for(process)[0] for process in idlers]
     gone = _first(n for n in primaries if n is not d.controller() and quiet_followers(n))
     d.cut(gone, [*d.others(gone), *idlers])
     # The controller fences the node after 5 s, and the clients must receive the new shard map
@@ -434,8 +438,8 @@ def _quiet_owner_vanishes(d: Director) -> Steps:
 
 
 def _first(suitable: Iterable[Process]) -> Process:
-    for each in suitable:
-        return each
+    for process in suitable:
+        return process
     raise UnsuitableError
 
 

@@ -194,11 +194,11 @@ class CandidatesNemesis:
         world.note("heal")
         world.failpoints.clear()
         world.network.heal()
-        for one in self._run.nodes:
+        for node_id in self._run.nodes:
             for other in self._run.nodes:
-                if one != other:
+                if node_id != other:
                     world.network.set_link(
-                        f"n{one}", f"n{other}", latency=0.0005, jitter=0.0005, loss=0.0
+                        f"n{node_id}", f"n{other}", latency=0.0005, jitter=0.0005, loss=0.0
                     )
         for process in self._run.processes.values():
             for disk in process.machine.disks.values():

@@ -138,7 +138,7 @@ def count_loads(clients: Iterable[ModelClient], shard_map: ClientMap) -> ClientL
         primary = shard_map.primary_of(own_shards[0])
         loads.owners[primary] += 1
         spread.on_hello(primary, relays=True)
-        if any(spread.relays(primary, shard_of(*each), 0.0) for each in client.followed):
+        if any(spread.relays(primary, shard_of(*key), 0.0) for key in client.followed):
             accepted[client.own] += 1
             if accepted[client.own] > limits.HOME_CLIENTS_PER_SERVICE_MAX:
                 spread.on_refused(primary, None, math.inf)
@@ -159,7 +159,7 @@ def count_loads(clients: Iterable[ModelClient], shard_map: ClientMap) -> ClientL
 def _follow_at_holders(
     loads: ClientLoads, spread: Spread, topics: Iterable[ServiceKey], connected: NodeId
 ) -> None:
-    shards = {each: shard_of(*each) for each in topics}
+    shards = {key: shard_of(*key) for key in topics}
     assigned = spread.assign(shards.values(), (), 0.0)
     loads.add_feeds({topic: assigned[shard] for topic, shard in shards.items()})
     loads.quiet.update(node for node in dict.fromkeys(assigned.values()) if node != connected)
@@ -168,7 +168,7 @@ def _follow_at_holders(
 def moved_share(clients: Iterable[ModelClient], old: ClientMap, new: ClientMap) -> float:
     """Return the fraction of the clients whose service has another primary after a map change."""
     shards = [shard_of(*client.own) for client in clients]
-    return sum(old.primary_of(each) != new.primary_of(each) for each in shards) / len(shards)
+    return sum(old.primary_of(shard) != new.primary_of(shard) for shard in shards) / len(shards)
 
 
 def measure(clients: list[ModelClient], nodes: int, order: int = 0) -> Iterator[tuple[str, str]]:

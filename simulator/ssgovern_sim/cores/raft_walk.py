@@ -376,14 +376,14 @@ class RaftWalk:
                     self._cut[alone, node] = self._cut[node, alone] = True
         elif kind < 0.55:
             here = rng.sample(self._ids, len(self._ids) // 2)
-            for one in here:
+            for node_id in here:
                 for other in self._ids:
                     if other not in here:
-                        self._cut[one, other] = self._cut[other, one] = True
+                        self._cut[node_id, other] = self._cut[other, node_id] = True
         elif kind < 0.7:
             for _ in self._ids:
-                one, other = rng.sample(self._ids, 2)
-                self._cut[one, other] = True
+                node_id, other = rng.sample(self._ids, 2)
+                self._cut[node_id, other] = True
 
     def _leading(self) -> Raft | None:
         leading = [core for core in self._cores.values() if core.leader is not None]

@@ -157,9 +157,9 @@ class ReplicationWalk:
             self._paused = [] if self._paused else [node.node]
         elif what == "repeat":
             controller.repeat()
-            for each in self.cluster.nodes.values():
-                each.register()
-                each.on_link(node.node)
+            for model_node in self.cluster.nodes.values():
+                model_node.register()
+                model_node.on_link(node.node)
         else:
             self._cut()
 

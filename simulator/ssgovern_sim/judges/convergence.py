@@ -49,7 +49,7 @@ def _check_life(checker: Claims, stage: Stage, life: Life) -> None:
     for subscription, follower in life.subscriptions:
         checker.expect(subscription.is_current, f"W2: {name}: {subscription!r} is not current")
         for key, (_, instances) in views_of(subscription).items():
-            _check_now(checker, name, key, {each.id: each for each in instances})
+            _check_now(checker, name, key, {instance.id: instance for instance in instances})
         for key, listed in follower.received().items():
             _check_now(checker, f"{name}'s reader", key, dict(listed))
 

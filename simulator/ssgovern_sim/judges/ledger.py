@@ -229,9 +229,9 @@ class ShardLedger:
             self._recompute(history, revision, name, always=True)
             return
         names_revision = change.HasField("condition") and not change.condition.or_joins
-        if not names_revision and any(_repeats(mine, each) for each in history.owners[name]):
+        if not names_revision and any(_repeats(mine, owned) for owned in history.owners[name]):
             return
-        others = [each for each in history.owners[name] if each.session_id != change.session_id]
+        others = [owned for owned in history.owners[name] if owned.session_id != change.session_id]
         others = others[1 - limits.OWNERS_PER_INSTANCE_MAX :]
         if change.condition.or_joins:
             history.owners[name] = [mine, *others]
@@ -246,7 +246,7 @@ class ShardLedger:
         if name not in history.now or not _may_change(history, change):
             return
         if change.any_owner:
-            leases = [each.session_id for each in history.owners[name] if each.instance.lease_ms]
+            leases = [owned.session_id for owned in history.owners[name] if owned.instance.lease_ms]
             lasts = leases or not change.session_id
             if not lasts or record.apply_version < APPLY_VERSION_WITH_LASTING_OVERRIDES:
                 history.decided.pop(name, None)
@@ -274,7 +274,7 @@ class ShardLedger:
             wanted.HasField("mark_kept_ms") and record.apply_version >= APPLY_VERSION_WITH_MARKS
         )
         is_operators = change.any_owner and not any(
-            each.session_id == change.session_id for each in history.owners[name]
+            owned.session_id == change.session_id for owned in history.owners[name]
         )
         if is_operators or wanted.reset or wanted.HasField("out_of_service"):
             decided.only_for = []
@@ -286,9 +286,9 @@ class ShardLedger:
             if wanted.reset:
                 layer.weight, layer.pairs, layer.removed = None, {}, set()
         owners = history.owners[name]
-        is_owner = any(each.session_id == change.session_id for each in owners)
+        is_owner = any(owned.session_id == change.session_id for owned in owners)
         visible = history.now[name]
-        overrides = any(each.session_id for each in owners) or not visible.instance.healthy
+        overrides = any(owned.session_id for owned in owners) or not visible.instance.healthy
         if record.apply_version >= APPLY_VERSION_WITH_OWNERLESS_MARKS:
             is_overridden = before.weight is not None or bool(before.pairs or before.removed)
             overrides = overrides or wanted.mark_kept_ms > 0 or is_overridden
@@ -303,10 +303,10 @@ class ShardLedger:
             decided.unmarked.out &= decided.out
             decided.marks_kept_ms = record.updated.change.mark_kept_ms
         history.owners[name] = [
-            Owned(replace(patched(each.instance, wanted), revision=revision), each.session_id)
-            if not is_owner or each.session_id == change.session_id
-            else each
-            for each in owners
+            Owned(replace(patched(owned.instance, wanted), revision=revision), owned.session_id)
+            if not is_owner or owned.session_id == change.session_id
+            else owned
+            for owned in owners
         ]
         acting = (
             change.session_id if is_owner else _effective_owner(history.owners[name]).session_id
@@ -318,10 +318,10 @@ class ShardLedger:
         session_id = record.session_ended.session_id
         for history in self.services.values():
             for name, owners in list(history.owners.items()):
-                left = [each for each in owners if each.session_id != session_id]
+                left = [owned for owned in owners if owned.session_id != session_id]
                 if len(left) == len(owners):
                     continue
-                [mine] = [each for each in owners if each.session_id == session_id]
+                [mine] = [owned for owned in owners if owned.session_id == session_id]
                 if not left and not mine.instance.ephemeral:
                     lost = replace(mine.instance, healthy=False, lease_ms=0)
                     left = [Owned(lost, b"")]
@@ -364,8 +364,8 @@ class ShardLedger:
             effective.instance, revision=visible.revision, registered_at_ms=visible.registered_at_ms
         )
         history.owners[name] = [
-            Owned(own, effective.session_id) if each is effective else each
-            for each in history.owners[name]
+            Owned(own, effective.session_id) if owned is effective else owned
+            for owned in history.owners[name]
         ]
         if visible.revision == revision:
             self._record_version(history, revision)
@@ -451,7 +451,7 @@ def _holds(condition: native_pb2.Condition, history: ServiceHistory, name: str) 
 
 
 def _effective_owner(owners: list[Owned]) -> Owned:
-    up = [each for each in owners if each.instance.status is Status.UP]
+    up = [owned for owned in owners if owned.instance.status is Status.UP]
     return (up or owners)[-1]
 
 
@@ -462,8 +462,8 @@ def _acting_owner(history: ServiceHistory, name: str, session_id: bytes) -> byte
     session id is empty. If there is no such owner, the change is not allowed and the result is
     None.
     """
-    owners = [each.session_id for each in history.owners[name]]
-    return next((each for each in (session_id, b"") if each in owners), None)
+    owners = [owned.session_id for owned in history.owners[name]]
+    return next((owner for owner in (session_id, b"") if owner in owners), None)
 
 
 def _may_change(
@@ -473,8 +473,8 @@ def _may_change(
     acting = _acting_owner(history, name, change.session_id)
     if acting is None and not change.any_owner:
         return False
-    known = [each for each in history.owners[name] if each.session_id == acting]
-    revisions = {each.instance.revision for each in (history.now[name], *known)}
+    known = [owned for owned in history.owners[name] if owned.session_id == acting]
+    revisions = {owned.instance.revision for owned in (history.now[name], *known)}
     return not change.if_revision or change.if_revision in revisions
 
 
@@ -484,7 +484,7 @@ def _decide(
     effective: bytes,
     owners: list[Owned],
 ) -> None:
-    [own] = [each.instance.metadata for each in owners if each.session_id == effective]
+    [own] = [owned.instance.metadata for owned in owners if owned.session_id == effective]
     if wanted.HasField("weight"):
         decided.weight = wanted.weight
     if wanted.metadata_clear:

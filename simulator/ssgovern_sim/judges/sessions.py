@@ -136,7 +136,7 @@ class SessionsJudge:
         # stall or pause that it detects.
         slack_ms = _LATE_MS + 2 * max(table._stalled_ms, sum(length for _, length in self._pauses))
         held = {session.id: None for session in table._held}
-        for session_id in [each for each in self._held if each not in held]:
+        for session_id in [held_id for held_id in self._held if held_id not in held]:
             del self._held[session_id]
         for session in table._sessions.values():
             if session.id in held:

@@ -195,7 +195,9 @@ class DiskImage:
             for change in self._name_changes:
                 if change.number < number:
                     _apply_name_change(self._durable_files, change)
-            self._name_changes = [each for each in self._name_changes if each.number > number]
+            self._name_changes = [
+                name_change for name_change in self._name_changes if name_change.number > number
+            ]
 
         return finish
 

@@ -173,7 +173,7 @@ class _Instance:
         if asyncio._get_running_loop() is None or listening_at(self._listen) is None:
             return
         self._search.end()
-        if any(each.registers(self._served, self._listen) for each in _running):
+        if any(lifespan.registers(self._served, self._listen) for lifespan in _running):
             # The program has built its application again, as for a request to itself.
             return
         try:

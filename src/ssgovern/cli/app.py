@@ -80,10 +80,13 @@ def _commands(*, built_in: bool = False) -> Mapping[str, tuple[Callable[[], clic
     def lazily(table: Mapping[str, tuple[str, str]]) -> dict[str, tuple[Callable[[], Any], str]]:
         return {name: (partial(resolve_name, path), text) for name, (path, text) in table.items()}
 
-    provided = [each.commands for each in installed(CommandComponents, built_in=built_in).values()]
+    provided = [
+        components.commands
+        for components in installed(CommandComponents, built_in=built_in).values()
+    ]
     return {
         **lazily(_FIRST_COMMANDS),
-        **{name: each for some in provided for name, each in some.items()},
+        **{name: provider for some in provided for name, provider in some.items()},
         **lazily(_OPERATOR_COMMANDS),
     }
 
@@ -137,9 +140,9 @@ class _ReaderGoneError(Exception):
 
 def _keep_summaries_whole(command: click.Command) -> None:
     """Make a group's help wrap the first sentence of each command, which click would cut off."""
-    for each in command.commands.values() if isinstance(command, click.Group) else ():
-        each.short_help = each.get_short_help_str(limit=sys.maxsize)
-        _keep_summaries_whole(each)
+    for subcommand in command.commands.values() if isinstance(command, click.Group) else ():
+        subcommand.short_help = subcommand.get_short_help_str(limit=sys.maxsize)
+        _keep_summaries_whole(subcommand)
 
 
 class LazyGroup(click.Group):
@@ -163,7 +166,7 @@ class LazyGroup(click.Group):
 
     def shell_complete(self, _ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         # click's own would import every command, for its short help.
-        found = (each for each in _commands().items() if each[0].startswith(incomplete))
+        found = (entry for entry in _commands().items() if entry[0].startswith(incomplete))
         return [CompletionItem(name, help=text) for name, (_, text) in found]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -173,7 +176,7 @@ class LazyGroup(click.Group):
         width = max(map(len, _commands()))
         for heading, names in under_headings(_commands()).items():
             with formatter.section(heading):
-                formatter.write_dl([(each.ljust(width), _commands()[each][1]) for each in names])
+                formatter.write_dl([(name.ljust(width), _commands()[name][1]) for name in names])
 
     def invoke(self, ctx: click.Context) -> Any:
         try:

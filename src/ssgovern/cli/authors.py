@@ -11,7 +11,7 @@ from ssgovern.sdk.client.registry import Registry
 
 async def shown_authors(registry: Registry, authors: Iterable[str]) -> dict[str, str]:
     """Return the name to print for each author."""
-    ids = {each: token_id_of(each) for each in authors}
+    ids = {author: token_id_of(author) for author in authors}
     wanted = sorted(filter(None, ids.values()))
     notes = await AccessAdministration(registry).notes_of(wanted) if wanted else {}
-    return {each: with_note(each, notes.get(token_id, "")) for each, token_id in ids.items()}
+    return {author: with_note(author, notes.get(token_id, "")) for author, token_id in ids.items()}

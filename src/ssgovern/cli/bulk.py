@@ -86,7 +86,9 @@ async def make_changes[T](
         finally:
             for index in filter(made.__contains__, batch):
                 on_made(changes[index])
-    await in_safe_order((it for it in range(len(changes)) if it not in made), make_postponed)
+    await in_safe_order(
+        (number for number in range(len(changes)) if number not in made), make_postponed
+    )
 
 
 @contextmanager

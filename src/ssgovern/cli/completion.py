@@ -24,12 +24,12 @@ def complete_names(command: click.Command, top: str) -> None:
     """Give completions to the parameters that name services, and in `config` items."""
     for inner in command.commands.values() if isinstance(command, click.Group) else ():
         complete_names(inner, top)
-    if not any(each.name == "token_file" for each in command.params):
+    if not any(parameter.name == "token_file" for parameter in command.params):
         return
-    for each in command.params:
-        is_item = top == "config" and each.name in ("name", "names")
-        if is_item or each.name in ("service", "pattern"):
-            each.shell_complete = partial(_complete, is_item=is_item)  # type: ignore[method-assign]
+    for parameter in command.params:
+        is_item = top == "config" and parameter.name in ("name", "names")
+        if is_item or parameter.name in ("service", "pattern"):
+            parameter.shell_complete = partial(_complete, is_item=is_item)  # type: ignore[method-assign]
 
 
 def _complete(ctx: click.Context, incomplete: str, *, is_item: bool) -> list[CompletionItem]:
@@ -39,12 +39,14 @@ def _complete(ctx: click.Context, incomplete: str, *, is_item: bool) -> list[Com
     except SsGovernError:
         # A message would garble the line being typed. Running the command shows the same error.
         return []
-    return [CompletionItem(each) for each in sorted(names)[:_NAMES_MAX] if _PLAIN.fullmatch(each)]
+    return [CompletionItem(name) for name in sorted(names)[:_NAMES_MAX] if _PLAIN.fullmatch(name)]
 
 
 async def _names(target: Target, prefix: str, *, is_item: bool) -> set[str]:
     async with connected(target) as registry:
         if is_item:
             items = await registry.configuration.items(prefix, group=target.group_name)
-            return {each.name for each in items}
-        return {each.service for each in await registry.services(prefix, group=target.group_name)}
+            return {item.name for item in items}
+        return {
+            service.service for service in await registry.services(prefix, group=target.group_name)
+        }

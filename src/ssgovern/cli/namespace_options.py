@@ -58,25 +58,31 @@ async def in_chosen_namespace(
 
 async def check_granted(registry: Registry, namespaces: Iterable[str]) -> None:
     """Warn of grants for namespaces that hold nothing. Raises if one is another's name."""
-    for each in sorted(filter(may_be_mistaken, set(namespaces))):
+    for namespace in sorted(filter(may_be_mistaken, set(namespaces))):
         try:
-            if await holds_anything(registry, each):
+            if await holds_anything(registry, namespace):
                 continue
             names = await namespace_names(registry)
         except SsGovernError as error:
             # Roles must be editable while shards are down, and before an upgrade has finished.
-            click.echo(visible(f"warning: cannot check the namespace {each}: {error}"), err=True)
+            click.echo(
+                visible(f"warning: cannot check the namespace {namespace}: {error}"), err=True
+            )
             continue
-        if each not in names and (meant := names.ids_named(each)):
-            raise _is_a_name(each, meant, "write the id in the grant", "grant")
-        problem = f"the namespace {names.with_id(each)} has no service and no configuration yet"
+        if namespace not in names and (meant := names.ids_named(namespace)):
+            raise _is_a_name(namespace, meant, "write the id in the grant", "grant")
+        problem = (
+            f"the namespace {names.with_id(namespace)} has no service and no configuration yet"
+        )
         click.echo(
             visible(f"warning: {problem}. `ss-govern namespaces list` shows the ids."), err=True
         )
 
 
 def _id_of(names: NamespaceNames, name: str, option: str) -> str:
-    match names.ids_named(name) or [each.id for each in names if each.id == name and not each.name]:
+    match names.ids_named(name) or [
+        namespace.id for namespace in names if namespace.id == name and not namespace.name
+    ]:
         case [id_]:
             return id_
         case []:

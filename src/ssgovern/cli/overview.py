@@ -31,4 +31,8 @@ def under_headings(names: Iterable[str]) -> dict[str, list[str]]:
         heading: [name for name in listed.split() if left.pop(name, False)]
         for heading, listed in _HEADINGS.items()
     }
-    return {heading: each for heading, each in (found | {"Extensions": [*left]}).items() if each}
+    return {
+        heading: commands
+        for heading, commands in (found | {"Extensions": [*left]}).items()
+        if commands
+    }

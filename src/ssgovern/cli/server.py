@@ -123,7 +123,7 @@ def server(
         own = config
         if config.needs_id:
             own = with_id(config, id_in(Path(config.data_dir)) or founder_id(config) or 1)
-        note = "".join({check_start(each) for each in _nodes_of(own).values()})
+        note = "".join({check_start(node_config) for node_config in _nodes_of(own).values()})
         _show(config, as_json=as_json)
         if note:
             click.echo(note, err=True)

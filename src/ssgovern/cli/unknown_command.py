@@ -35,12 +35,12 @@ def unknown_command(group: Sequence[str], word: str, commands: Sequence[str]) ->
     """Return the error for a `word` that is none of the `commands` of the group at that path."""
     prefix, meant = " ".join([*group, ""]), []
     for words, meanings in MEANINGS.items():
-        for each in meanings if word.lower() in words.split() else ():
-            if each in commands:
-                meant.append(prefix + each)
-            elif " " in each and each.startswith(prefix):
-                meant.append(each)
-    meant = meant or [prefix + each for each in difflib.get_close_matches(word, commands, n=1)]
+        for meaning in meanings if word.lower() in words.split() else ():
+            if meaning in commands:
+                meant.append(prefix + meaning)
+            elif " " in meaning and meaning.startswith(prefix):
+                meant.append(meaning)
+    meant = meant or [prefix + match for match in difflib.get_close_matches(word, commands, n=1)]
     problem = f"there is no command {prefix + word!r}"
     if not meant:
         return f"{problem}; `ss-govern {prefix}--help` lists all commands"

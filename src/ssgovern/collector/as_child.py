@@ -101,7 +101,7 @@ def collector_of(config: ServerConfig, instructions: dict[str, Any]) -> Collecto
         settings = _settings(config, parse_address(instructions["advertised"]).host)
         if tls is not None:
             tls.set_here(port, (host, *config.listen.hosts), *settings.process_ports)
-        keys = [bytes.fromhex(each) for each in instructions["keys"]]
+        keys = [bytes.fromhex(key) for key in instructions["keys"]]
         tokens = NodeTokens(config.node.id, lambda: keys, runtime.random_bytes)
         loopback = "::1" if ":" in host else "127.0.0.1"
         server = instance_id(loopback if is_any(host) else host, port)

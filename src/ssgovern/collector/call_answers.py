@@ -60,13 +60,13 @@ def cut[T](
 
 def service_fields(calls: MergedCalls, query: queries.ServiceCallsQuery) -> dict[str, Any]:
     """Return the fields of a `ServiceCallsList`."""
-    names = {name for each in calls.tallies for name in (each.caller, each.callee)}
-    received = grouped(calls.tallies, lambda each: each.callee)
+    names = {name for tally in calls.tallies for name in (tally.caller, tally.callee)}
+    received = grouped(calls.tallies, lambda tally: tally.callee)
     shown, rest = cut(
         _services(calls, names, query),
         query.top,
         query.focus,
-        lambda each: trouble_rank(received.get(each.service, ())),
+        lambda service_calls: trouble_rank(received.get(service_calls.service, ())),
     )
     return {"services": shown, **rest}
 
@@ -74,9 +74,9 @@ def service_fields(calls: MergedCalls, query: queries.ServiceCallsQuery) -> dict
 def _services(
     calls: MergedCalls, names: Collection[str], query: queries.CallsQuery[Any]
 ) -> list[answers.ServiceCalls]:
-    received = grouped(counted_once(calls.tallies, calls.step_s, query), lambda each: each.callee)
+    received = grouped(counted_once(calls.tallies, calls.step_s, query), lambda tally: tally.callee)
     reporting = {e.caller if e.view in CALLERS_VIEWS else e.callee for e in calls.tallies}
-    by_callee = grouped(calls.tallies, lambda each: each.callee)
+    by_callee = grouped(calls.tallies, lambda tally: tally.callee)
     found = [
         answers.ServiceCalls(
             service=name,
@@ -88,7 +88,7 @@ def _services(
         for name in names
         if name
     ]
-    return sorted(found, key=lambda each: (-each.calls, each.service))
+    return sorted(found, key=lambda service_calls: (-service_calls.calls, service_calls.service))
 
 
 def _reports_partly(tallies: Sequence[CallTally]) -> bool:
@@ -98,8 +98,8 @@ def _reports_partly(tallies: Sequence[CallTally]) -> bool:
     Failed calls are left out, because they may never have arrived.
     """
     good = Counter[int]()
-    for each in tallies:
-        good[each.view] += sum(each.counts) - each.errors
+    for tally in tallies:
+        good[tally.view] += sum(tally.counts) - tally.errors
     own = max(good[CallView.CALLEE], good[CallView.CALLEE_SPANS])
     sent = max(good[CallView.CALLER], good[CallView.CALLER_SPANS])
     return sent >= _PARTLY_CALLS_MIN and 0 < own < _PARTLY_SHARE * sent
@@ -110,7 +110,7 @@ def _reports_partly(tallies: Sequence[CallTally]) -> bool:
 
 def graph_fields(calls: MergedCalls, query: queries.TopologyQuery) -> dict[str, Any]:
     """Return the fields of a `CallGraph`."""
-    pairs = grouped(calls.tallies, lambda each: (each.caller, each.callee))
+    pairs = grouped(calls.tallies, lambda tally: (tally.caller, tally.callee))
     edges = {pair: one_view(some, CALLERS_FIRST) for pair, some in pairs.items()}
     named = _named_elsewhere(pairs, edges)
     for pair, tallies in named.items():
@@ -149,7 +149,7 @@ def _named_elsewhere(
         unknown = "", pair[1]
         if pair[0] and unknown in edges:
             view = edges[unknown][0].view
-            if all(each.view != view for each in tallies):
+            if all(tally.view != view for tally in tallies):
                 named.setdefault(unknown, []).extend(edges[pair])
     return named
 
@@ -162,7 +162,7 @@ def _less(edge: answers.CallEdge, named: Sequence[CallTally]) -> answers.CallEdg
     if not named:
         return edge
     calls = edge.calls - calls_in(named)
-    errors = min(max(edge.errors - sum(each.errors for each in named), 0), calls)
+    errors = min(max(edge.errors - sum(tally.errors for tally in named), 0), calls)
     less = {"calls": calls, "errors": errors, "rate": edge.rate * calls / edge.calls}
     return edge.model_copy(update={**less, "layers": [], "cells": None})
 
@@ -186,7 +186,7 @@ def _edge(
     calls: MergedCalls, pair: Pair, tallies: list[CallTally], *, layers: bool
 ) -> answers.CallEdge:
     view = CallView(tallies[0].view)
-    split = grouped(tallies, lambda each: (each.group, each.version)) if layers else {}
+    split = grouped(tallies, lambda tally: (tally.group, tally.version)) if layers else {}
     figures = calls.figures(tallies)
     return answers.CallEdge(
         caller=pair[0],
@@ -196,7 +196,7 @@ def _edge(
             answers.EdgeLayer(
                 lane=lane,
                 version=version,
-                first_ms=1000 * min(each.time_s for each in some),
+                first_ms=1000 * min(tally.time_s for tally in some),
                 **(calls.figures(some) if len(split) > 1 else figures),
             )
             for (lane, version), some in sorted(split.items())
@@ -215,13 +215,13 @@ def _groups(
     is_instance = query.by == "instance"
     groups = grouped(
         counted_once(calls.tallies, calls.step_s, query),
-        lambda each: (each.group, each.callee if is_instance else "", each.version),
+        lambda tally: (tally.group, tally.callee if is_instance else "", tally.version),
     )
     ordered = [
         (dict(zip(("name", "service", "version"), key, strict=True)), groups[key])
         for key in sorted(groups, key=lambda key: (-calls_in(groups[key]), key))
     ]
-    return cut(ordered, query.top, query.focus, lambda each: trouble_rank(each[1]))
+    return cut(ordered, query.top, query.focus, lambda entry: trouble_rank(entry[1]))
 
 
 def series_fields(calls: MergedCalls, query: queries.CallSeriesQuery) -> dict[str, Any]:
@@ -229,7 +229,7 @@ def series_fields(calls: MergedCalls, query: queries.CallSeriesQuery) -> dict[st
     (groups, rest), step_s = _groups(calls, query), calls.step_s
     series = []
     for name, tallies in groups:
-        steps = grouped(tallies, lambda each: each.time_s // step_s * step_s)
+        steps = grouped(tallies, lambda tally: tally.time_s // step_s * step_s)
         points = [
             answers.CallPoint(
                 time_ms=time_s * 1000,

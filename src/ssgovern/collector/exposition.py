@@ -59,15 +59,17 @@ class _Families(Collector):
             f"{prefix}_call_seconds", f"Durations of the calls {which}.", labels=labels
         )
         bounds = [*map(str, self._totals.bounds_s), "+Inf"]
-        totals = [each for each in self._totals.calls if each.side == side]
-        for rank, each in enumerate(sorted(totals, key=lambda each: -each.buckets[-1])):
-            source = "spans" if each.from_spans else "sdk"
-            values = [self._namespace, source, *(getattr(each, name) for name in own)]
-            calls.add_metric(values, each.buckets[-1])
-            errors.add_metric(values, each.errors)
+        totals = [call for call in self._totals.calls if call.side == side]
+        for rank, total in enumerate(
+            sorted(totals, key=lambda call_total: -call_total.buckets[-1])
+        ):
+            source = "spans" if total.from_spans else "sdk"
+            values = [self._namespace, source, *(getattr(total, name) for name in own)]
+            calls.add_metric(values, total.buckets[-1])
+            errors.add_metric(values, total.errors)
             if side == "callee" or rank < limits.TELEMETRY_EDGE_HISTOGRAMS_MAX:
-                buckets = list(zip(bounds, each.buckets, strict=True))
-                durations.add_metric(values, buckets, each.seconds)
+                buckets = list(zip(bounds, total.buckets, strict=True))
+                durations.add_metric(values, buckets, total.seconds)
         yield from (calls, errors, durations)
 
     def _collectors(self) -> Iterator[Metric]:
@@ -78,12 +80,14 @@ class _Families(Collector):
             return family
 
         states = self._totals.collectors
-        up = {each.id: 0.0 for each in self._totals.missing} | {each.id: 1.0 for each in states}
+        up = {collector.id: 0.0 for collector in self._totals.missing} | {
+            state.id: 1.0 for state in states
+        }
         yield gauge("up", "Whether the collector answered.", up)
-        healthy: dict[str, float] = {each.id: not each.problem for each in states}
+        healthy: dict[str, float] = {state.id: not state.problem for state in states}
         yield gauge("healthy", "Whether it can store and forward everything.", healthy)
         for name, text in _GAUGES.items():
-            yield gauge(name, text, {each.id: getattr(each, name) for each in states})
+            yield gauge(name, text, {state.id: getattr(state, name) for state in states})
         stored = CounterMetricFamily(
             "ssgovern_collector_stored", "Items of all namespaces.", labels=["collector", "what"]
         )
@@ -92,9 +96,9 @@ class _Families(Collector):
             "Items that were dropped, refused or altered.",
             labels=["collector", "service", "what", "why"],
         )
-        for each in states:
-            for what, count in each.stored.items():
-                stored.add_metric([each.id, what], count)
-            for loss in each.losses:
-                lost.add_metric([each.id, loss.service, loss.what, loss.why], loss.count)
+        for state in states:
+            for what, count in state.stored.items():
+                stored.add_metric([state.id, what], count)
+            for loss in state.losses:
+                lost.add_metric([state.id, loss.service, loss.what, loss.why], loss.count)
         yield from (stored, lost)

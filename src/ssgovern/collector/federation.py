@@ -89,7 +89,7 @@ class Federation:
         """Answer a node's question."""
         query, question = parse_question(body)
         with self._priority_of(query):
-            return await self._answer(query, question, lambda each: encoded_answer(query, each))
+            return await self._answer(query, question, lambda answer: encoded_answer(query, answer))
 
     async def partial_json(self, body: bytes) -> bytes:
         """Answer another collector's question from the local stores."""
@@ -117,7 +117,7 @@ class Federation:
             while True:
                 await self._yield_to_pages(query)
                 partials, also = await self._gather(query, question, reserve)
-                missing = list({each.id: each for each in missing + also}.values())
+                missing = list({collector.id: collector for collector in missing + also}.values())
                 await self._yield_to_pages(query)
                 outcome = await self._in_thread(conclude, self._wall_ms())
                 if not isinstance(outcome, TelemetryQuery):
@@ -152,20 +152,20 @@ class Federation:
                 if not shared or peer.store != shared:
                     tasks.create_task(fetch(peer))
         holders: dict[str, str] = {}
-        for id_, each in sorted(outcomes.items()):
-            origins = each.origins if isinstance(each, PartialAnswer) else ()
+        for id_, outcome in sorted(outcomes.items()):
+            origins = outcome.origins if isinstance(outcome, PartialAnswer) else ()
             if twins := {holders.setdefault(origin, id_) for origin in origins} - {id_}:
                 why = f"it holds the same counts as {min(twins)}, from a backup: stop one of them"
                 outcomes[id_] = UnavailableError(why)
-        partials = [each for each in outcomes.values() if isinstance(each, PartialAnswer)]
+        partials = [answer for answer in outcomes.values() if isinstance(answer, PartialAnswer)]
         if not partials:
             own = outcomes[self._membership.own.id]
             assert isinstance(own, SsGovernError), "there is no partial"
             raise own
         missing = [
-            MissingCollector(id=id_, reason=each.message)
+            MissingCollector(id=id_, reason=outcome.message)
             for id_ in sorted(outcomes)
-            if isinstance(each := outcomes[id_], SsGovernError)
+            if isinstance(outcome := outcomes[id_], SsGovernError)
         ]
         return partials, missing
 

@@ -116,7 +116,7 @@ class OtlpForwarder:
             # Rebuild the requests from the stored rows. The original body cannot be forwarded:
             # either it is an SDK report, or it includes services that the sender may not write.
             spans, logs, emitters = batch.spans, batch.logs, batch.emitters
-            resources_bytes = sum(len(each.resource) for each in emitters.values())
+            resources_bytes = sum(len(emitter.resource) for emitter in emitters.values())
             found = [
                 request(
                     "traces",
@@ -137,17 +137,21 @@ class OtlpForwarder:
             ]
             if delivery.signal == "metrics" and "metrics" in self._signals:
                 self._lose("metrics", batch.items - batch.dropped.get("denied", 0))
-        return [each for each in found if each.items and each.signal in self._signals]
+        return [
+            forwarded_request
+            for forwarded_request in found
+            if forwarded_request.items and forwarded_request.signal in self._signals
+        ]
 
     def offer(self, requests: Sequence[ForwardedRequest]) -> None:
         """Queue requests without waiting."""
         with self._changed:
-            for each in requests:
-                if self._queued_bytes + each.size_bytes > limits.TELEMETRY_FORWARD_BYTES_MAX:
-                    self._lose(each.signal, each.items)
+            for request in requests:
+                if self._queued_bytes + request.size_bytes > limits.TELEMETRY_FORWARD_BYTES_MAX:
+                    self._lose(request.signal, request.items)
                 else:
-                    self._queue.append(each)
-                    self._queued_bytes += each.size_bytes
+                    self._queue.append(request)
+                    self._queued_bytes += request.size_bytes
             self._changed.notify_all()
 
     def take_losses(self) -> Counter[LossName]:
@@ -160,8 +164,8 @@ class OtlpForwarder:
         """Wait briefly for the queue to empty, and count the rest as lost."""
         with self._changed:
             self._changed.wait_for(lambda: not self._queue, _CLOSE_S)
-            for each in self._queue:
-                self._lose(each.signal, each.items)
+            for request in self._queue:
+                self._lose(request.signal, request.items)
             self._is_closed = True
             self._changed.notify_all()
 
@@ -174,11 +178,13 @@ class OtlpForwarder:
 
     def _run(self) -> None:
         while joined := self._next():
-            signal, items = joined[0].signal, sum(each.items for each in joined)
+            signal, items = joined[0].signal, sum(request.items for request in joined)
             try:
                 # Concatenating encoded protobuf messages gives one valid message with the entries
                 # of all of them.
-                body = gzip.compress(b"".join(each.encode() for each in joined), compresslevel=1)
+                body = gzip.compress(
+                    b"".join(request.encode() for request in joined), compresslevel=1
+                )
                 rejected = self._send(signal, joined[0].namespace, body, items)
             except Exception as error:  # noqa: BLE001 - logged with its traceback
                 kind, text = (signal, type(error)), "forwarding %s failed"
@@ -187,8 +193,8 @@ class OtlpForwarder:
             sent = set(map(id, joined))
             with self._changed:
                 self._lose(signal, rejected)
-                self._queue = deque(each for each in self._queue if id(each) not in sent)
-                self._queued_bytes -= sum(each.size_bytes for each in joined)
+                self._queue = deque(request for request in self._queue if id(request) not in sent)
+                self._queued_bytes -= sum(request.size_bytes for request in joined)
                 self._changed.notify_all()
         self._receiver.close()
 
@@ -201,12 +207,12 @@ class OtlpForwarder:
             self._changed.wait_for(lambda: self._queue or self._is_closed)
             joined: list[ForwardedRequest] = []
             size_bytes = 0
-            for each in () if self._is_closed else self._queue:
-                if not joined or each[:2] == joined[0][:2]:
-                    size_bytes += each.size_bytes
+            for request in () if self._is_closed else self._queue:
+                if not joined or request[:2] == joined[0][:2]:
+                    size_bytes += request.size_bytes
                     if joined and size_bytes > _JOINED_BYTES_MAX:
                         break
-                    joined.append(each)
+                    joined.append(request)
             return joined
 
     def _send(self, signal: Signal, namespace: str, body: bytes, items: int) -> int:

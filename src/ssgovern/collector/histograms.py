@@ -33,25 +33,25 @@ _FAILING_SHARE, _SLOW_CELL = 0.02, -32
 def grouped[T, K: Hashable](items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
     """Group items by key."""
     groups: dict[K, list[T]] = defaultdict(list)
-    for each in items:
-        groups[key(each)].append(each)
+    for item in items:
+        groups[key(item)].append(item)
     return dict(groups)
 
 
 def calls_in(tallies: Iterable[CallTally]) -> int:
     """Return the number of calls."""
-    return sum(sum(each.counts) for each in tallies)
+    return sum(sum(tally.counts) for tally in tallies)
 
 
 def trouble_rank(tallies: Sequence[CallTally]) -> tuple[float, float]:
     """Return a key that sorts failing calls first and then slow ones. It is equal for the rest."""
     calls = calls_in(tallies) or 1
-    failed = sum(each.errors for each in tallies) / calls
+    failed = sum(tally.errors for tally in tallies) / calls
     slow = sum(
         count
-        for each in tallies
-        if max(each.cells, default=_SLOW_CELL) >= _SLOW_CELL
-        for cell, count in zip(each.cells, each.counts, strict=True)
+        for tally in tallies
+        if max(tally.cells, default=_SLOW_CELL) >= _SLOW_CELL
+        for cell, count in zip(tally.cells, tally.counts, strict=True)
         if cell >= _SLOW_CELL
     )
     return -failed if failed >= _FAILING_SHARE else 0, -slow / calls if 100 * slow > calls else 0
@@ -65,7 +65,7 @@ def one_view(tallies: Sequence[CallTally], order: Sequence[CallView]) -> list[Ca
     """
     if len(tallies) == 1:
         return list(tallies)
-    views = grouped(tallies, lambda each: each.view)
+    views = grouped(tallies, lambda tally: tally.view)
     calls = {view: calls_in(some) for view, some in views.items()}
     enough = NEARLY_ALL * max(calls.values(), default=0)
     return next((views[view] for view in order if calls.get(view, -1) >= enough), [])

@@ -267,16 +267,16 @@ class Intake:
         records_before = self._stored_records()
         if self.queued_bytes < _SORTED_BYTES_MAX:
             # Small requests of one kind are decoded faster in a row, from the processor's caches.
-            taken.sort(key=lambda each: each.delivery.signal, reverse=True)
+            taken.sort(key=lambda queued: queued.delivery.signal, reverse=True)
         loop = asyncio.get_running_loop()
         write = partial(self._writer.write, may_defer=loop.time() < self._busy_until_s)
         outcomes = await self._in_thread(
-            partial(write, [each.delivery for each in taken], self._wall_ms())
+            partial(write, [queued.delivery for queued in taken], self._wall_ms())
         )
         for (_, future, _), outcome in zip(taken, outcomes, strict=False):
             if not future.done():
                 future.set_result(outcome)
-        left = [each for each in taken[len(outcomes) :] if not each.outcome.done()]
-        self._queue.extendleft(sorted(left, key=lambda each: each.arrived_s, reverse=True))
-        self._has_full_batch = any(_is_full(each.delivery) for each in self._queue)
+        left = [queued for queued in taken[len(outcomes) :] if not queued.outcome.done()]
+        self._queue.extendleft(sorted(left, key=lambda queued: queued.arrived_s, reverse=True))
+        self._has_full_batch = any(_is_full(queued.delivery) for queued in self._queue)
         return len(outcomes), self._stored_records() - records_before

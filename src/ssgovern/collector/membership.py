@@ -184,7 +184,8 @@ class CollectorMembership:
         """
         admission = self._admitted()
         if (always or admission.is_access_controlled) and not any(
-            hmac.compare_digest(key.encode(), each.encode()) for each in admission.query_keys
+            hmac.compare_digest(key.encode(), query_key.encode())
+            for query_key in admission.query_keys
         ):
             raise UnauthenticatedError("only nodes may query a collector: use a node's HTTP API")
 
@@ -195,8 +196,12 @@ class CollectorMembership:
         except SsGovernError as error:
             log.debug("using the last known collectors: %s", error)
         else:
-            self._peers = [each for each in found if each.id != self.own.id]
-        ports = (port for one in (self.own, *self._peers) for port in (one.port, one.mapped_port))
+            self._peers = [collector for collector in found if collector.id != self.own.id]
+        ports = (
+            port
+            for member in (self.own, *self._peers)
+            for port in (member.port, member.mapped_port)
+        )
         self.ports = frozenset(filter(None, ports))
         return self._peers
 

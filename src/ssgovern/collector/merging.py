@@ -31,29 +31,34 @@ def merged[A: answers.TelemetryAnswer](
     """Merge one or more partials into an answer. Raises NotFoundError for an unknown trace."""
     since_ms, until_ms = min(p.since_ms for p in partials), max(p.until_ms for p in partials)
     step_s = max(partial.step_s for partial in partials)
-    missing = [*missing, *{each.gap.id: each.gap for each in partials if each.gap}.values()]
+    missing = [
+        *missing,
+        *{partial.gap.id: partial.gap for partial in partials if partial.gap}.values(),
+    ]
     if isinstance(query, queries.CallsQuery):
-        tallies = [each for partial in partials for each in partial.calls]
+        tallies = [call for partial in partials for call in partial.calls]
         # Start the range no earlier than the first stored call. Nothing is known about the time
         # before that, so it must not count as idle time and lower the rates.
         first_s = min((p.first_call_s for p in partials if p.first_call_s is not None), default=0)
         range_s = max(since_ms / 1000, first_s), min(until_ms, now_ms) / 1000
         calls = call_answers.MergedCalls(tallies, *range_s, step_s, query.cells)
         if isinstance(query, queries.VersionsQuery):
-            fields = version_fields(calls, [e for each in partials for e in each.routes], query)
-            fields["signs"] = [each for partial in partials for each in partial.signs]
+            fields = version_fields(
+                calls, [e for partial in partials for e in partial.routes], query
+            )
+            fields["signs"] = [count for partial in partials for count in partial.signs]
             fields["gaps"] = [e for partial in partials for e in partial.gaps if e[1] > since_ms]
         else:
             fields = _of_calls(query, calls)
     elif isinstance(query, queries.SignsQuery):
-        fields = {"signs": [each for partial in partials for each in partial.signs]}
+        fields = {"signs": [count for partial in partials for count in partial.signs]}
     elif isinstance(query, queries.SamplesQuery):
-        sampled = [each for partial in partials for each in partial.samples]
+        sampled = [sample for partial in partials for sample in partial.samples]
         fields = _of_samples(query, sampled, step_s, min(until_ms, now_ms))
     elif isinstance(query, queries.AppMetricsQuery):
         fields = metric_fields(query, partials, now_ms)
     elif isinstance(query, queries.RuleCountsQuery):
-        decided = (each for partial in partials for each in partial.rules)
+        decided = (counts for partial in partials for counts in partial.rules)
         fields = rule_reads.merged_fields(query, decided, step_s)
     elif isinstance(query, queries.TracesQuery):
         fields = _traces(query, partials)
@@ -62,12 +67,12 @@ def merged[A: answers.TelemetryAnswer](
     elif isinstance(query, queries.LogsQuery) and query.around_us:
         fields = {"logs": log_answers.around(query, _logs(partials))}
     elif isinstance(query, queries.LogSummaryQuery):
-        counted = [each for partial in partials for each in partial.tallies]
+        counted = [tally for partial in partials for tally in partial.tallies]
         step_ms = query.step_ms_in(since_ms, until_ms)
         fields = log_answers.summary_fields(counted, step_ms, query.limit)
     elif isinstance(query, queries.LogsQuery):
         logs = _logs(partials)[::-1]
-        unlisted_us = [each.time_us for each in logs[query.limit :]]
+        unlisted_us = [log.time_us for log in logs[query.limit :]]
         unlisted_us += [partial.logs[-1].time_us for partial in partials if partial.more]
         fields = {"logs": logs[: query.limit], **_continuation(unlisted_us)}
     elif isinstance(query, queries.StatementsQuery):
@@ -79,10 +84,10 @@ def merged[A: answers.TelemetryAnswer](
     elif isinstance(query, queries.SpanNamesQuery):
         fields = {"names": sorted({name for partial in partials for name in partial.names if name})}
     elif isinstance(query, NotableQuery):
-        fields = {"notable": [each for partial in partials for each in partial.notable]}
+        fields = {"notable": [entry for partial in partials for entry in partial.notable]}
     else:
-        states = (each for partial in partials for each in partial.collectors)
-        fields = {"collectors": sorted(states, key=lambda each: each.id)}
+        states = (collector for partial in partials for collector in partial.collectors)
+        fields = {"collectors": sorted(states, key=lambda state: state.id)}
         if isinstance(query, queries.TotalsQuery):
             fields |= {
                 "bounds_s": BOUNDS_S,
@@ -99,11 +104,11 @@ def follow_up[A: answers.TelemetryAnswer](
 ) -> queries.TelemetryQuery[A] | None:
     """Return a second query whose partials give the answer, if these only prepare it."""
     if query.focus.chooses_views:
-        views = summed_views([each for partial in partials for each in partial.calls])
+        views = summed_views([call for partial in partials for call in partial.calls])
         return query.focused(chooses_views=False, views=views)
     if type(query) is not queries.CallTreeQuery:
         return None
-    hits = (each for partial in partials for each in partial.hits)
+    hits = (span for partial in partials for span in partial.hits)
     return cast("queries.TelemetryQuery[A] | None", span_answers.chosen_requests(query, hits))
 
 
@@ -117,9 +122,9 @@ def _of_calls(query: queries.CallsQuery[Any], calls: call_answers.MergedCalls) -
     if isinstance(query, PartsQuery):
         parts = {
             callee: call_answers.breakdown_fields(calls._replace(tallies=some), query)
-            for callee, some in grouped(calls.tallies, lambda each: each.callee).items()
+            for callee, some in grouped(calls.tallies, lambda tally: tally.callee).items()
         }
-        more = any(each["more"] for each in parts.values())
+        more = any(part["more"] for part in parts.values())
         return {
             "groups": [],
             "of_services": {k: v["groups"] for k, v in parts.items()},
@@ -136,10 +141,10 @@ def _of_calls(query: queries.CallsQuery[Any], calls: call_answers.MergedCalls) -
 
 def _traces(query: queries.TracesQuery, partials: Sequence[PartialAnswer]) -> dict[str, Any]:
     hits = sorted(
-        (each for partial in partials for each in partial.hits),
-        key=lambda each: -(each.start_us if query.order == "newest" else each.duration_us),
+        (span for partial in partials for span in partial.hits),
+        key=lambda span: -(span.start_us if query.order == "newest" else span.duration_us),
     )
-    by_trace = list(grouped(hits, lambda each: each.trace_id).values())
+    by_trace = list(grouped(hits, lambda span: span.trace_id).values())
     traces = [_trace_summary(some, query.service) for some in by_trace[: query.limit]]
     if query.order == "slowest":
         return {"traces": traces, "more": len(by_trace) > query.limit}
@@ -151,7 +156,7 @@ def _traces(query: queries.TracesQuery, partials: Sequence[PartialAnswer]) -> di
 def _trace_summary(hits: Sequence[answers.SpanSummary], service: str) -> answers.TraceSummary:
     # Summarize the trace by its longest matching span, because that span is nearest to the root.
     # Prefer the service's own spans to those of its callers.
-    longest = max(hits, key=lambda each: (each.service == service, each.duration_us))
+    longest = max(hits, key=lambda span: (span.service == service, span.duration_us))
     _, failed_in = max(((e.start_us, e.service) for e in hits if e.failed), default=(0, ""))
     return answers.TraceSummary(**dict(longest), failed_in=failed_in)
 
@@ -169,7 +174,7 @@ def _trace(
 ) -> dict[str, Any]:
     # Include the kind in the key, because Zipkin's instrumentation gives the client span and the
     # server span of a call the same id.
-    spans = {(each.span_id, each.kind): each for partial in partials for each in partial.spans}
+    spans = {(span.span_id, span.kind): span for partial in partials for span in partial.spans}
     logs = _logs(partials)
     thinned_ms = max(partial.thinned_until_ms for partial in partials)
     if is_complete and not spans and not logs:
@@ -179,19 +184,21 @@ def _trace(
             + (". Ordinary traces expire early, because the disk is short" if thinned_ms else "")
         )
     # A trace with spans was kept whole, whereas a warning line may have outlived its trace.
-    is_remnant = not spans and any(each.time_us < thinned_ms * 1000 for each in logs)
+    is_remnant = not spans and any(log.time_us < thinned_ms * 1000 for log in logs)
     return {
         "thinned_until_ms": thinned_ms if is_remnant else 0,
         "trace_id": query.trace_id.lower().zfill(32),
-        "spans": sorted(spans.values(), key=lambda each: (each.start_us, -each.duration_us)),
+        "spans": sorted(spans.values(), key=lambda span: (span.start_us, -span.duration_us)),
         "logs": logs,
-        "resources": {key: each for partial in partials for key, each in partial.resources.items()},
+        "resources": {
+            key: resource for partial in partials for key, resource in partial.resources.items()
+        },
     }
 
 
 def _logs(partials: Sequence[PartialAnswer]) -> list[answers.LogLine]:
     """Return the distinct lines, oldest first."""
-    lines = {(each.time_us, each.id): each for partial in partials for each in partial.logs}
+    lines = {(log.time_us, log.id): log for partial in partials for log in partial.logs}
     return [lines[key] for key in sorted(lines)]
 
 
@@ -201,7 +208,7 @@ def _logs(partials: Sequence[PartialAnswer]) -> list[answers.LogLine]:
 def _of_samples(
     query: queries.SamplesQuery[Any], tallies: Sequence[SampleTally], step_s: int, until_ms: int
 ) -> dict[str, Any]:
-    quantities = [QUANTITIES[each] for each in query.focus.ranked_by if each in QUANTITIES]
+    quantities = [QUANTITIES[name] for name in query.focus.ranked_by if name in QUANTITIES]
 
     def shown(groups: Mapping[Any, list[SampleTally]]) -> list[list[SampleTally]]:
         ordered = [groups[key] for key in sorted(groups)]
@@ -223,12 +230,12 @@ def _of_samples(
 
     fields: dict[str, Any] = {"step_ms": step_s * 1000}
     if isinstance(query, queries.MachinesQuery):
-        machines = grouped(tallies, lambda each: each.machine)
+        machines = grouped(tallies, lambda tally: tally.machine)
         fields["machines"] = [
             answers.SampledMachine(
                 machine=some[0].machine,
-                services=sorted({each.service for each in some if each.service}),
-                samples=_latest(each for each in some if not each.service),
+                services=sorted({tally.service for tally in some if tally.service}),
+                samples=_latest(tally for tally in some if not tally.service),
             )
             for some in shown({k: e for k, e in machines.items() if any(map(is_wanted, e))})
         ]
@@ -241,7 +248,7 @@ def _of_samples(
             for machine, service, instance in [some[0][:3]]
         ]
     else:
-        series = shown(grouped(tallies, lambda each: each[:5]))
+        series = shown(grouped(tallies, lambda tally: tally[:5]))
         fields["series"] = [_series(some, step_s) for some in series]
     return fields
 
@@ -250,7 +257,9 @@ def _latest_points(
     tallies: Iterable[SampleTally],
 ) -> dict[tuple[str, str], tuple[int, int, float, float]]:
     """Return the latest point for each name and labels, of which every collector may have one."""
-    return {(each.name, each.labels): each.points[-1] for each in sorted(tallies) if each.points}
+    return {
+        (tally.name, tally.labels): tally.points[-1] for tally in sorted(tallies) if tally.points
+    }
 
 
 def _latest(tallies: Iterable[SampleTally]) -> list[answers.LatestSample]:
@@ -261,7 +270,9 @@ def _latest(tallies: Iterable[SampleTally]) -> list[answers.LatestSample]:
 
 
 def _series(tallies: Sequence[SampleTally], step_s: int) -> answers.SampleSeries:
-    steps = grouped((p for each in tallies for p in each.points), lambda p: p[0] // step_s * step_s)
+    steps = grouped(
+        (p for tally in tallies for p in tally.points), lambda p: p[0] // step_s * step_s
+    )
     points = [
         (time_s * 1000, sum(p[2] for p in some) / sum(p[1] for p in some), max(p[3] for p in some))
         for time_s, some in sorted(steps.items())

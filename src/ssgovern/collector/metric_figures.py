@@ -79,40 +79,42 @@ def metric_fields(
     query: AppMetricsQuery, partials: Sequence[PartialAnswer], now_ms: int
 ) -> dict[str, Any]:
     """Return the fields of the answer."""
-    since_ms = min(each.since_ms for each in partials)
-    until_ms = min(max(each.until_ms for each in partials), now_ms)
-    meanings = {stream: e for each in partials for stream, e in each.meanings.items()}
-    tallies = (e for each in partials for e in each.metrics)
-    streams = grouped(tallies, lambda each: meanings.get(each.stream, each.stream))
+    since_ms = min(partial.since_ms for partial in partials)
+    until_ms = min(max(partial.until_ms for partial in partials), now_ms)
+    meanings = {stream: e for partial in partials for stream, e in partial.meanings.items()}
+    tallies = (e for partial in partials for e in partial.metrics)
+    streams = grouped(tallies, lambda tally: meanings.get(tally.stream, tally.stream))
     merged = (
-        some[-1]._replace(points=sorted({p[0]: p for each in some for p in each.points}.values()))
+        some[-1]._replace(points=sorted({p[0]: p for tally in some for p in tally.points}.values()))
         for some in streams.values()
     )
-    series = [each for each in merged if _overlaps(each, since_ms, until_ms)]
-    exports = [each for each in series if each.name == EXPORTS]
-    running = [each.points[-1] for each in exports if _held_until_ms(each.points[-1]) >= until_ms]
-    delay_ms = 1000 * max((each[1] or _USUAL_DELAY_S for each in running), default=0)
-    settled_ms = min([until_ms, *(each[0] for each in running)])
-    step_ms = 1000 * max(each.step_s for each in partials)
+    series = [tally for tally in merged if _overlaps(tally, since_ms, until_ms)]
+    exports = [tally for tally in series if tally.name == EXPORTS]
+    running = [
+        tally.points[-1] for tally in exports if _held_until_ms(tally.points[-1]) >= until_ms
+    ]
+    delay_ms = 1000 * max((entry[1] or _USUAL_DELAY_S for entry in running), default=0)
+    settled_ms = min([until_ms, *(entry[0] for entry in running)])
+    step_ms = 1000 * max(partial.step_s for partial in partials)
     known_ms = math.inf if query.focus.is_confirmed else now_ms
     steps = _Steps(since_ms, until_ms, step_ms, settled_ms, known_ms)
     top = len(series) if query.focus.is_whole else query.top
-    of_services = grouped(exports, lambda each: each.service)
+    of_services = grouped(exports, lambda tally: tally.service)
     metrics = grouped((e for e in series if e.name != EXPORTS), lambda e: (e[2:5], e.unit))
     shown = [
         _metric(query, metrics[key], of_services.get(metrics[key][0].service, []), steps)
         for key in sorted(metrics)
     ]
     dropped = Counter[tuple[str, str, str]]()
-    for loss in (e for each in partials for e in each.dropped):
+    for loss in (e for partial in partials for e in partial.dropped):
         dropped[loss.service, loss.what, loss.why] += loss.count
     return {
         "step_ms": steps.step_ms,
         "delay_ms": delay_ms,
-        "started_ms": max(each.started_ms for each in partials),
+        "started_ms": max(partial.started_ms for partial in partials),
         "metrics": [e.model_copy(update={"lines": e.lines[:top]}) for e in shown],
-        "more": any(len(each.lines) > top for each in shown),
-        "senders": sorted({(each.service, _line_of(each, query.by)) for each in exports}),
+        "more": any(len(metric.lines) > top for metric in shown),
+        "senders": sorted({(tally.service, _line_of(tally, query.by)) for tally in exports}),
         "dropped": [
             TelemetryLoss(service=service, what=what, why=why, count=count)
             for (service, what, why), count in dropped.most_common()
@@ -143,14 +145,14 @@ def _metric(
     # A counter stands still, rather than being unknown, while its process sends other metrics.
     idle = exports if last.kind == "counter" and query.by in _OF_PROCESSES else []
     lines = []
-    for name, some in grouped([*series, *idle], lambda each: _line_of(each, query.by)).items():
+    for name, some in grouped([*series, *idle], lambda tally: _line_of(tally, query.by)).items():
         total, points = (
             _levels(some, steps) if last.kind == "gauge" else _increases(some, steps, last.kind)
         )
         shown = [MetricPoint(time_ms=at, **points[at]) for at in sorted(points) if query.name]
         lines.append(MetricLine(name=name, total=MetricFigures(**total), points=shown))
-    lines.sort(key=lambda each: (-(each.total.count or each.total.sum or 0), each.name))
-    keys = {key for text in {each.attributes for each in series} for key in json.loads(text)}
+    lines.sort(key=lambda line: (-(line.total.count or line.total.sum or 0), line.name))
+    keys = {key for text in {tally.attributes for tally in series} for key in json.loads(text)}
     return AppMetric(
         **{name: getattr(last, name) for name in ("service", "name", "kind", "unit")},
         description=last.description,
@@ -166,9 +168,11 @@ _Figures = tuple[dict[str, Any], dict[int, dict[str, Any]]]
 
 def _increases(series: Sequence[MetricTally], steps: _Steps, kind: str) -> _Figures:
     found: dict[int, _Increase] = defaultdict(_Increase)
-    for each in series:
-        zero = [(each.start_ms, 0, 0.0, 0.0, "")] if 0 < each.start_ms < each.points[0][0] else []
-        for before, after in pairwise(zero + each.points):
+    for tally in series:
+        zero = (
+            [(tally.start_ms, 0, 0.0, 0.0, "")] if 0 < tally.start_ms < tally.points[0][0] else []
+        )
+        for before, after in pairwise(zero + tally.points):
             since_ms, _, old_count, old_sum, old_buckets = before
             until_ms, _, new_count, new_sum, new_buckets = after
             increase = _Increase(new_count, new_sum)
@@ -195,15 +199,15 @@ def _levels(series: Sequence[MetricTally], steps: _Steps) -> _Figures:
     found: dict[int, list[float]] = defaultdict(list)
     ended: dict[int, list[float]] = defaultdict(list)
     starts_ms = [at_ms for at_ms, _ in steps.within(steps.since_ms, steps.until_ms)]
-    for each in series:
-        times_ms = [point[0] for point in each.points]
-        has_ended = _held_until_ms(each.points[-1]) < steps.known_ms
+    for tally in series:
+        times_ms = [point[0] for point in tally.points]
+        has_ended = _held_until_ms(tally.points[-1]) < steps.known_ms
         for at_ms in starts_ms:
             end_ms = min(at_ms + steps.step_ms - 1, steps.until_ms)
             index = bisect_right(times_ms, end_ms)
-            if index and _held_until_ms(each.points[index - 1]) >= end_ms:
+            if index and _held_until_ms(tally.points[index - 1]) >= end_ms:
                 into = ended if has_ended and times_ms[-1] < end_ms else found
-                into[at_ms].append(each.points[index - 1][2])
+                into[at_ms].append(tally.points[index - 1][2])
     # Without a successor nothing counts twice, and a job that exports only once stays visible.
     found = ended | found
     points: dict[int, dict[str, Any]] = {

@@ -224,8 +224,8 @@ def _add_trace(
     scope = scope._replace(until_ms=scope.until_ms + limits.TELEMETRY_FUTURE_S * 1000)
     found, is_cut = span_reads.trace_spans(store, scope, trace_id)
     # Failed spans are the last to be left out.
-    found.sort(key=lambda each: not each.row[SPAN_FAILED])
-    kept = found[: _fitting([len(each.row[SPAN_ENCODED]) for each in found])]
+    found.sort(key=lambda span: not span.row[SPAN_FAILED])
+    kept = found[: _fitting([len(span.row[SPAN_ENCODED]) for span in found])]
     partial.spans, partial.resources = (
         list(map(records.whole_span, kept)),
         records.resources_of(kept),
@@ -251,9 +251,7 @@ def _add_lines_around(
 
 
 def _add_logs(partial: PartialAnswer, logs: list[records.StoredLog]) -> None:
-    kept = _fitting(
-        [len((each.row[LOG_BODY] + each.row[LOG_ATTRIBUTES]).encode()) for each in logs]
-    )
+    kept = _fitting([len((log.row[LOG_BODY] + log.row[LOG_ATTRIBUTES]).encode()) for log in logs])
     partial.logs = list(map(records.line_of, logs[:kept]))
     partial.more |= kept < len(logs)
 

@@ -238,7 +238,7 @@ class Collector:
         settings, own = self._plan.settings, self._plan.settings.process_ports
         agents = [settings.skywalking_port] if settings.skywalking_port else []
         ports = settings.http_port, settings.grpc_port, *agents, *own
-        if not all(0 < each < 65536 for each in ports):
+        if not all(0 < number < 65536 for number in ports):
             raise ConfigError("several telemetry.processes need fixed ports, up to 65535")
         for host, port in ((host, port) for host in self._hosts for port in ports):
             try:
@@ -263,8 +263,8 @@ class Collector:
             if seen_ns != (seen_ns := os.stat(file).st_mtime_ns):
                 for connection in http.room.all():
                     connection.shutdown()
-                for each in grpc.connections:
-                    each.go_away()
+                for otlp_grpc_connection in grpc.connections:
+                    otlp_grpc_connection.go_away()
 
     async def _lock(self, number: int) -> CollectorDirectory:
         path = process_directory(Path(self._plan.settings.dir), number)
@@ -351,7 +351,9 @@ class Collector:
         host = url.hostname or ""
         is_here = host in (*self._hosts, settings.advertise) or (
             host in ("localhost", "127.0.0.1", "::1")
-            and any(is_any(each) or each in ("localhost", "127.0.0.1") for each in self._hosts)
+            and any(
+                is_any(address) or address in ("localhost", "127.0.0.1") for address in self._hosts
+            )
         )
         if url.port == http_port and is_here:
             raise ConfigError(
@@ -384,7 +386,7 @@ class Collector:
         host = plan.settings.advertise or next((h for h in self._hosts if not is_any(h)), "")
         if not host:
             host = await membership.registry.capability("telemetry").local_host()
-        reached = next((each for each in self._hosts if not is_loopback(each)), "")
+        reached = next((address for address in self._hosts if not is_loopback(address)), "")
         id_ = child_id(plan.node_id) if plan.node_id else own_id
         if self._number > 1:
             id_ = f"{plan.instructions['id']}.{self._number}"
@@ -394,10 +396,12 @@ class Collector:
             CollectorAddress(id=id_, host=host, port=port, store=store, mapped_port=mapped),
             needs_access_control="" if plan.insecure else reached,
         )
-        wanted = [f"{id_}.{each + 1}" for each in range(plan.settings.processes)]
-        for each in await find_collectors(membership.registry.capability("telemetry")):
-            if each.id.startswith(f"{id_}.") and each.id not in wanted:
-                await membership.registry.deregister(COLLECTORS.service, each.id, any_owner=True)
+        wanted = [f"{id_}.{index + 1}" for index in range(plan.settings.processes)]
+        for collector in await find_collectors(membership.registry.capability("telemetry")):
+            if collector.id.startswith(f"{id_}.") and collector.id not in wanted:
+                await membership.registry.deregister(
+                    COLLECTORS.service, collector.id, any_owner=True
+                )
         metadata = {"grpc_port": str(self._grpc_port)}
         if store:
             metadata["store"] = store

@@ -20,7 +20,7 @@ _HOPS_MAX, _DEPTH_MAX = 300, 30
 
 
 def _distinct(spans: Iterable[SpanSummary]) -> list[SpanSummary]:
-    return list({(each.trace_id, each.span_id, each.kind): each for each in spans}.values())
+    return list({(span.trace_id, span.span_id, span.kind): span for span in spans}.values())
 
 
 def chosen_requests(
@@ -28,8 +28,8 @@ def chosen_requests(
 ) -> queries.ChosenTracesQuery | None:
     """Return the query for the spans of some of the requests; None if there are no requests."""
     # Span ids are random, so their order is a fair sample.
-    some = sorted(_distinct(hits), key=lambda each: each.span_id)[: query.limit]
-    requests = ",".join(each.trace_id + each.span_id for each in some)
+    some = sorted(_distinct(hits), key=lambda span: span.span_id)[: query.limit]
+    requests = ",".join(span.trace_id + span.span_id for span in some)
     return queries.ChosenTracesQuery(**query.model_dump(), requests=requests) if some else None
 
 
@@ -75,19 +75,19 @@ class _Trace:
         hop.waited_us += weight * duration_us
         hop.example = max(hop.example, (call.failed, duration_us, call.span.trace_id))
         made = list(self._calls_in(call.inside))
-        awaited_us = _covered_us(each.span for each in made if not each.key[2])
+        awaited_us = _covered_us(callee_call.span for callee_call in made if not callee_call.key[2])
         hop.own_us += weight * max(duration_us - awaited_us, 0)
         if depth == _DEPTH_MAX:
             self.is_cut |= bool(made)
             return
-        for key, some in grouped(made, lambda each: each.key).items():
+        for key, some in grouped(made, lambda callee_call: callee_call.key).items():
             covered_us = 0 if key[2] else min(_covered_us(e.span for e in some), duration_us)
-            part = covered_us / (sum(each.span.duration_us for each in some) or 1)
-            for each in some:
-                self._add(each, hop.below.setdefault(key, _Hop()), weight * part, depth + 1)
+            part = covered_us / (sum(callee_call.span.duration_us for callee_call in some) or 1)
+            for callee_call in some:
+                self._add(callee_call, hop.below.setdefault(key, _Hop()), weight * part, depth + 1)
 
     def _calls_in(self, parents: Sequence[int]) -> Iterator[_Call]:
-        stack = [child for each in parents for child in self._children.get(each, ())]
+        stack = [child for parent in parents for child in self._children.get(parent, ())]
         while stack:
             if (index := stack.pop()) in self._seen:
                 continue
@@ -98,9 +98,9 @@ class _Trace:
             is_wrapper = is_outgoing and not span.peer and any(self._is(e, "client") for e in below)
             if span.kind == "internal" or span.route == WAITING or is_wrapper:
                 stack += below
-            elif served := [each for each in below if is_outgoing and self._is(each, "server")]:
+            elif served := [child for child in below if is_outgoing and self._is(child, "server")]:
                 self._seen.update(served)
-                callee = max((self.spans[e] for e in served), key=lambda each: each.start_us)
+                callee = max((self.spans[e] for e in served), key=lambda summary: summary.start_us)
                 key = callee.service, _route_of(callee), False
                 yield _Call(span, key, span.failed or callee.failed, [index, *served])
             else:
@@ -131,7 +131,7 @@ def tree_fields(query: queries.CallTreeQuery, hits: Iterable[SpanSummary]) -> di
     """Return the fields of a `CallTree`."""
     chosen = set(query.requests.split(",")) if isinstance(query, queries.ChosenTracesQuery) else ()
     root, is_cut = _Hop(), False
-    for spans in grouped(_distinct(hits), lambda each: each.trace_id).values():
+    for spans in grouped(_distinct(hits), lambda summary: summary.trace_id).values():
         trace = _Trace(spans)
         for index, span in enumerate(spans):
             if span.trace_id + span.span_id in chosen and span.kind in ("server", "consumer"):
@@ -156,6 +156,6 @@ def tree_fields(query: queries.CallTreeQuery, hits: Iterable[SpanSummary]) -> di
                 trace_id=hop.example[2],
             )
         )
-        below = sorted(hop.below.items(), key=lambda each: (each[1].waited_us, each[0]))
-        stack += [(depth + 1, (*key[:2], is_queued or key[2]), each) for key, each in below]
+        below = sorted(hop.below.items(), key=lambda entry: (entry[1].waited_us, entry[0]))
+        stack += [(depth + 1, (*key[:2], is_queued or key[2]), child) for key, child in below]
     return {"requests": root.calls, "hops": hops, "more": is_cut or bool(stack)}

@@ -43,13 +43,13 @@ def trace_spans(
     choice = SpanChoice(trace_ids=[trace_id])
     chosen = last = store.choose_spans(scope, choice._replace(failed=True), most // 4)
     for _ in range(_GENERATIONS_MAX):
-        parents = {each.row[_PARENT] for each in last} - {0, *(each.row[_SPAN] for each in chosen)}
+        parents = {span.row[_PARENT] for span in last} - {0, *(span.row[_SPAN] for span in chosen)}
         if not parents:
             break
         last = store.choose_spans(scope, choice._replace(span_ids=list(parents)), most // 4)
         chosen = chosen + last
     chosen = chosen + store.choose_spans(scope, choice, most // 4) + earliest
-    return list({(each.row[_SPAN], each.row[_KIND]): each for each in chosen}.values())[:most], True
+    return list({(span.row[_SPAN], span.row[_KIND]): span for span in chosen}.values())[:most], True
 
 
 def sampled_requests(
@@ -84,7 +84,7 @@ def sampled_requests(
             and (query.route in ("", span.route, span.name) or own_method == method)
         )
 
-    return [summary_of(each) for each in found if is_wanted(each)]
+    return [summary_of(span) for span in found if is_wanted(span)]
 
 
 def spans_of_requests(
@@ -94,6 +94,6 @@ def spans_of_requests(
     scope = scope._replace(
         since_ms=scope.since_ms - _MARGIN_MS, until_ms=scope.until_ms + _MARGIN_MS
     )
-    traces = sorted({each[:32] for each in query.requests.split(",")})
+    traces = sorted({part[:32] for part in query.requests.split(",")})
     choice = SpanChoice(trace_ids=traces, is_whole=False)
     return list(map(summary_of, store.choose_spans(scope, choice, TREE_SPANS_MAX)))

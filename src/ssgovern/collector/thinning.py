@@ -81,7 +81,10 @@ class Thinner:
         )
         try:
             answer = await self._ask(query)
-            notable, missing = answer.notable, ", ".join(each.id for each in answer.missing)
+            notable, missing = (
+                answer.notable,
+                ", ".join(collector.id for collector in answer.missing),
+            )
         except SsGovernError as error:
             notable, missing = [], f"any collector ({error})"
         if missing and not move.is_urgent:

@@ -123,7 +123,9 @@ class RunningTotals:
         If such a series returns, it starts from zero, which Prometheus treats as a counter reset.
         """
         with self._lock:
-            for key in [k for k, each in self._series.items() if now_s - each.used_s >= _IDLE_S]:
+            for key in [
+                k for k, series in self._series.items() if now_s - series.used_s >= _IDLE_S
+            ]:
                 if room := self._series.pop(key).room:
                     room.release(*key[:2])
 
@@ -140,8 +142,8 @@ class RunningTotals:
         is_visible = re.compile(regex_of(patterns, re.escape) if patterns else "(?!)").fullmatch
         with self._lock:
             series = [
-                (key, each.errors, each.seconds, each.buckets[:])
-                for key, each in self._series.items()
+                (key, time_series.errors, time_series.seconds, time_series.buckets[:])
+                for key, time_series in self._series.items()
                 if key[0] == scope.namespace
             ]
             losses = list(self._losses.items())

@@ -22,13 +22,13 @@ def version_fields(
 ) -> dict[str, Any]:
     """Return the fields of a `VersionCounts`, except for its signs."""
     series = [
-        each
-        for some in grouped(calls.tallies, lambda each: each.callee).values()
-        for each in series_fields(calls._replace(tallies=some), query)["series"]
+        line
+        for some in grouped(calls.tallies, lambda tally: tally.callee).values()
+        for line in series_fields(calls._replace(tallies=some), query)["series"]
     ]
     counts: list[RouteCount] = []
     marked: list[RouteCount] = []
-    for some in grouped(routes, lambda each: (each.callee, each.time_s)).values():
+    for some in grouped(routes, lambda tally: (tally.callee, tally.time_s)).values():
         counts += _of_interval([e._replace(status_class=e.status_class % MARKED) for e in some])
         if keys := {(e.version, route_key(e.name)) for e in some if e.status_class > MARKED}:
             marked += (e for e in _of_interval(some) if (e.version, route_key(e.route)) in keys)
@@ -39,36 +39,36 @@ def version_fields(
 def outcome_fields(calls: MergedCalls, query: OutcomesQuery) -> dict[str, Any]:
     """Return the fields of an `OutcomeList`."""
     tallies = counted_once(calls.tallies, calls.step_s, query)
-    rows = grouped(tallies, lambda each: (1000 * each.time_s, each.callee, each.group)).items()
+    rows = grouped(tallies, lambda tally: (1000 * tally.time_s, tally.callee, tally.group)).items()
     outcomes = [(*key, calls_in(some), sum(e.errors for e in some)) for key, some in rows]
     return {"outcomes": outcomes, "step_ms": 1000 * calls.step_s}
 
 
 def _of_interval(tallies: Sequence[RouteTally]) -> Iterator[RouteCount]:
-    has_own = any(each.view == CallView.CALLEE for each in tallies)
-    for of_version in grouped(tallies, lambda each: each.version).values():
-        by_route = grouped(of_version, lambda each: route_key(each.name))
+    has_own = any(tally.view == CallView.CALLEE for tally in tallies)
+    for of_version in grouped(tallies, lambda tally: tally.version).values():
+        by_route = grouped(of_version, lambda tally: route_key(tally.name))
         counts = [_of_route(some, has_own=has_own) for some in by_route.values()]
-        counts.sort(key=lambda each: (each.is_guessed, -each.failed, -each.calls, each.route))
+        counts.sort(key=lambda count: (count.is_guessed, -count.failed, -count.calls, count.route))
         yield from counts[: limits.TELEMETRY_COMPARED_ROUTES_MAX]
 
 
 def _of_route(tallies: Sequence[RouteTally], *, has_own: bool) -> RouteCount:
     """Merge the views of one route. Each sees failures that others miss, so the highest stands."""
-    exact = [each for each in tallies if not each.is_proxied]
-    views = grouped(exact or tallies, lambda each: each.view)
+    exact = [tally for tally in tallies if not tally.is_proxied]
+    views = grouped(exact or tallies, lambda tally: tally.view)
     nearest = next(views[view] for view in CALLEES_FIRST if view in views)
 
     def most(*classes: int) -> int:
         return max(
-            sum(sum(each.counts) for each in some if each.status_class in classes)
+            sum(sum(tally.counts) for tally in some if tally.status_class in classes)
             for some in views.values()
         )
 
     cells: Counter[int] = Counter()
-    for each in nearest:
-        if each.status_class in (1, 2, 3):
-            cells.update(dict(zip(each.cells, each.counts, strict=True)))
+    for tally in nearest:
+        if tally.status_class in (1, 2, 3):
+            cells.update(dict(zip(tally.cells, tally.counts, strict=True)))
     first = nearest[0]
     return RouteCount(
         time_ms=1000 * first.time_s,

@@ -41,10 +41,10 @@ def summed_views(tallies: Sequence[CallTally]) -> dict[str, tuple[int, int]]:
         if not failed and one_view(some, CALLEES_FIRST)[0].view == CallView.CALLEE:
             # Its callers may have counted its marked failures as good calls.
             return int(CallView.CALLEE)
-        alike = [each for each in some if bool(each.errors) is failed]
+        alike = [tally for tally in some if bool(tally.errors) is failed]
         return one_view(alike or some, CALLEES_FIRST)[0].view
 
-    callees = grouped(tallies, lambda each: each.callee)
+    callees = grouped(tallies, lambda tally: tally.callee)
     ordered = sorted(callees, key=lambda name: (-sum(e.errors for e in callees[name]), name))
     return {
         name: (view_of(callees[name], failed=False), view_of(callees[name], failed=True))
@@ -62,13 +62,13 @@ def counted_once(
     order = CALLERS_FIRST if is_by_instance or is_by_caller else CALLEES_FIRST
     is_by_version = is_by_instance or query.counts_retried
     summed = query.focus.views
-    for callee, some in grouped(tallies, lambda each: each.callee).items():
+    for callee, some in grouped(tallies, lambda tally: tally.callee).items():
         if callee in summed:
             # A collector of the previous release may not have added these up.
-            yield from (each for each in some if each.view == summed[callee][bool(each.errors)])
+            yield from (tally for tally in some if tally.view == summed[callee][bool(tally.errors)])
         elif (
             callee == SUMMED
-            or len({each.view for each in some}) == 1
+            or len({tally.view for tally in some}) == 1
             or _has_callers_of_both_kinds(callee, some)
         ):
             yield from some
@@ -93,28 +93,28 @@ def _of_one_callee(
     *,
     is_by_version: bool,
 ) -> Iterator[CallTally]:
-    views = [view for view in order if any(each.view == view for each in tallies)]
+    views = [view for view in order if any(tally.view == view for tally in tallies)]
     calls, good, bad = (Counter[tuple[int, int]]() for _ in range(3))
-    for each in tallies:
-        key, count = (each.view, each.time_s // step_s), sum(each.counts)
+    for tally in tallies:
+        key, count = (tally.view, tally.time_s // step_s), sum(tally.counts)
         calls[key] += count
-        good[key] += count - each.errors
-        bad[key] += each.errors
-    for step, some in grouped(tallies, lambda each: each.time_s // step_s).items():
+        good[key] += count - tally.errors
+        bad[key] += tally.errors
+    for step, some in grouped(tallies, lambda tally: tally.time_s // step_s).items():
         of_good = of_bad = _complete(calls, step, views)
         if not calls[of_bad, step]:
             # The callee may have been down, so that only another view has the failures.
             of_bad = one_view(some, order)[0].view
         # Rows of an early format mix failed and good calls in one tally, which cannot be split.
-        is_split = all(each.errors in (0, sum(each.counts)) for each in some)
+        is_split = all(tally.errors in (0, sum(tally.counts)) for tally in some)
         if is_split and order is CALLEES_FIRST and of_good != CallView.CALLEE:
             # Failures that only callers see must not replace the callee's own latencies.
             of_good = _complete(good, step, views)
         if is_split and is_by_version and CallView.CALLER in views:
             # A crashed canary reports nothing, and has too few calls to decide the view.
             of_bad = _complete(bad, step, (of_bad, CallView.CALLER))
-        chosen = [each for each in some if each.view == (of_bad if each.errors else of_good)]
-        if is_split and any(each.caller == PROXIES for each in chosen):
+        chosen = [tally for tally in some if tally.view == (of_bad if tally.errors else of_good)]
+        if is_split and any(tally.caller == PROXIES for tally in chosen):
             chosen = list(_with_own_durations(chosen, some))
         # A proxy or an older caller counts a marked failure by its status.
         has_marks = (
@@ -124,7 +124,7 @@ def _of_one_callee(
         if not is_split or _complete(bad, step, (of_bad, inner)) == of_bad:
             yield from chosen
         elif not is_by_version and _complete(calls, step, (_SPANS, of_good)) == _SPANS:
-            yield from (each for each in some if each.view == _SPANS)
+            yield from (tally for tally in some if tally.view == _SPANS)
         else:
             by_group = getattr(query, "by", "") == "version"
             yield from _with_hidden_failures(chosen, some, inner, by_group=by_group)
@@ -141,12 +141,14 @@ def _with_own_durations(
     def kind_of(tally: CallTally) -> tuple[str, str, bool]:
         return tally.group, tally.version, bool(tally.errors)
 
-    served = grouped((each for each in every if not CallView(each.view).is_callers), kind_of)
+    served = grouped((tally for tally in every if not CallView(tally.view).is_callers), kind_of)
     for kind, some in grouped(chosen, kind_of).items():
         own = one_view(served[kind], CALLEES_FIRST) if kind in served else []
         # An instance does not see refused connections, so its few failures cannot stand for them.
         if own and (not own[0].errors or 2 * calls_in(own) >= calls_in(some)):
-            yield from (each._replace(view=some[0].view) for each in _thinned(own, calls_in(some)))
+            yield from (
+                tally._replace(view=some[0].view) for tally in _thinned(own, calls_in(some))
+            )
         else:
             yield from some
 
@@ -159,14 +161,16 @@ def _with_hidden_failures(
     def version_of(tally: CallTally) -> str:
         return tally.group if by_group else tally.version
 
-    own = grouped((each for each in every if each.view == view and each.errors), version_of)
+    own = grouped((tally for tally in every if tally.view == view and tally.errors), version_of)
     others = grouped(chosen, version_of)
     for version in others | own:
         some, failed = others.get(version, []), own.get(version, [])
-        good, bad = ([each for each in some if bool(each.errors) is kind] for kind in (False, True))
+        good, bad = (
+            [tally for tally in some if bool(tally.errors) is kind] for kind in (False, True)
+        )
         hidden = max(0, calls_in(failed) - calls_in(bad))
         # The good calls that this view has counted include no failed ones.
-        doubled = hidden if any(each.view != view for each in good) else 0
+        doubled = hidden if any(tally.view != view for tally in good) else 0
         yield from (
             *bad,
             *_thinned(failed, hidden),
@@ -194,7 +198,7 @@ def _complete(counts: _Counts, step: int, views: Sequence[int]) -> int:
     for window in _WINDOWS:
         sums = [sum(counts[view, step + offset] for offset in window) for view in views]
         enough = NEARLY_ALL * max(sums)
-        best = min(best, next(index for index, each in enumerate(sums) if each >= enough))
+        best = min(best, next(index for index, total in enumerate(sums) if total >= enough))
         if not best:
             break
     return views[best]

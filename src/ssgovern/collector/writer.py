@@ -121,7 +121,7 @@ class TelemetryWriter:
     def problem(self) -> str:
         """The current problem with storing or forwarding; empty if there is none."""
         problems = {**self._problems, "forwarding": self._forwarder and self._forwarder.problem}
-        problems["limits"] = "; ".join(_REMEDIES[each] for each in self._dropped_s)
+        problems["limits"] = "; ".join(_REMEDIES[cause] for cause in self._dropped_s)
         return "; ".join(f"{what}: {why}" for what, why in problems.items() if why)
 
     def shed(self, *, is_overloaded: bool) -> None:
@@ -161,12 +161,12 @@ class TelemetryWriter:
                 is_denied = isinstance(error, PermissionDeniedError)
                 self.note_refused("denied" if is_denied else "invalid")
                 decoded.append(error.with_traceback(None))
-        valid = [each for each in decoded if isinstance(each, _Decoded)]
+        valid = [outcome for outcome in decoded if isinstance(outcome, _Decoded)]
         try:
             deferred = self._recovered()
             new = self._claimed(self._without_repeats(valid, deferred), now_ms)
             if may_defer and self._has_room([*deferred, *new], size_bytes):
-                self._journal.append((each.delivery, now_ms) for each in new)
+                self._journal.append((message.delivery, now_ms) for message in new)
                 deferred += new
             else:
                 self._commit([*deferred, *new], now_ms // 1000)
@@ -174,11 +174,15 @@ class TelemetryWriter:
             self._note("counts", error.message)
             self.note_refused("unstored", len(valid))
             refusal = UnavailableError(f"the collector cannot store data now: {error.message}")
-            return [each if isinstance(each, SsGovernError) else refusal for each in decoded]
-        outcomes = {id(each): Stored(is_repeat=False, dropped=each.batch.dropped) for each in new}
+            return [
+                outcome if isinstance(outcome, SsGovernError) else refusal for outcome in decoded
+            ]
+        outcomes = {
+            id(message): Stored(is_repeat=False, dropped=message.batch.dropped) for message in new
+        }
         return [
-            each if isinstance(each, SsGovernError) else outcomes.get(id(each), _REPEAT)
-            for each in decoded
+            outcome if isinstance(outcome, SsGovernError) else outcomes.get(id(outcome), _REPEAT)
+            for outcome in decoded
         ]
 
     def _decoded(self, delivery: TelemetryDelivery, body: bytes, now_ms: int) -> _Decoded:
@@ -196,9 +200,9 @@ class TelemetryWriter:
 
     def _decoded_again(self, entries: Sequence[JournalEntry]) -> list[_Decoded]:
         read = []
-        for each, at_ms in entries:
+        for delivery, at_ms in entries:
             try:
-                read.append(self._decoded(each, each.body, at_ms))
+                read.append(self._decoded(delivery, delivery.body, at_ms))
             except SsGovernError:
                 # Another release has accepted it. It must not block all later requests.
                 self.note_refused("invalid")
@@ -206,27 +210,29 @@ class TelemetryWriter:
 
     def _claimed(self, requests: Sequence[_Decoded], now_ms: int) -> list[_Decoded]:
         """Return the requests that no other process of this collector has received before."""
-        digests = {digest: each.delivery for each in requests if (digest := each.batch.digest)}
+        digests = {
+            digest: decoded.delivery for decoded in requests if (digest := decoded.batch.digest)
+        }
         handed = self._claims.claim(digests, now_ms)
-        return [each for each in requests if each.batch.digest not in handed]
+        return [decoded for decoded in requests if decoded.batch.digest not in handed]
 
     def _without_repeats(
         self, requests: Sequence[_Decoded], earlier: Sequence[_Decoded]
     ) -> list[_Decoded]:
-        new, receipts = list[_Decoded](), {each.batch.receipt for each in earlier}
+        new, receipts = list[_Decoded](), {decoded.batch.receipt for decoded in earlier}
         self.counts.open()
-        for each in requests:
-            receipt = each.batch.receipt
+        for decoded in requests:
+            receipt = decoded.batch.receipt
             if receipt is None or not (receipt in receipts or self.counts.has_stored(receipt)):
                 receipts.add(receipt)
-                new.append(each)
+                new.append(decoded)
         return new
 
     def _has_room(self, requests: Sequence[_Decoded], more_bytes: int) -> bool:
         """Whether a commit can wait. A response must name the losses that a problem causes."""
         return (
-            sum(len(each.batch.spans) for each in requests) < limits.TELEMETRY_ROW_GROUP_ROWS
-            and sum(each.batch.items for each in requests) < _GROUP_ROWS_MAX
+            sum(len(decoded.batch.spans) for decoded in requests) < limits.TELEMETRY_ROW_GROUP_ROWS
+            and sum(decoded.batch.items for decoded in requests) < _GROUP_ROWS_MAX
             and self._journal.size_bytes + more_bytes < limits.TELEMETRY_BODY_BYTES_MAX
             and not any(self._problems.values())
             and self._free_bytes() >= self._settings.free_bytes
@@ -249,9 +255,9 @@ class TelemetryWriter:
         if requests:
             # Storing changes the batches, so after a failure only the journal is right.
             self._deferred = None
-            self._store([each.batch for each in requests], now_s)
+            self._store([decoded.batch for decoded in requests], now_s)
             if self._forwarder is not None:
-                self._forwarder.offer([onward for each in requests for onward in each.onward])
+                self._forwarder.offer([onward for decoded in requests for onward in decoded.onward])
         self._journal.clear()
         self._deferred = []
 
@@ -269,10 +275,10 @@ class TelemetryWriter:
         if not self._settings.metrics_series:
             reasons.discard("collector-limit")
         self._dropped_s = self._dropped_s | dict.fromkeys(sorted(reasons), now_s)
-        self.stored["calls"] += sum(sum(e.values()) for each in new for e in each.calls.values())
-        self.stored["spans"] += sum(len(each.spans) for each in new)
-        self.stored["logs"] += sum(len(each.logs) for each in new)
-        self.stored["samples"] += sum(len(each.samples) for each in new)
+        self.stored["calls"] += sum(sum(e.values()) for batch in new for e in batch.calls.values())
+        self.stored["spans"] += sum(len(batch.spans) for batch in new)
+        self.stored["logs"] += sum(len(batch.logs) for batch in new)
+        self.stored["samples"] += sum(len(batch.samples) for batch in new)
 
     def _write_counts(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
         self.counts.write(batches, self._unwritten, self.book.learned, now_s)
@@ -309,8 +315,8 @@ class TelemetryWriter:
         except SsGovernError as error:
             self._note("metrics", error.message)
             for batch in batches:
-                for each in (each.series for each in batch.metrics if each.series.name):
-                    batch.losses[LossName(*each[:2], ANY_METRIC, "storage")] += 1
+                for name in (point.series for point in batch.metrics if point.series.name):
+                    batch.losses[LossName(*name[:2], ANY_METRIC, "storage")] += 1
         else:
             self._note("metrics", "")
 

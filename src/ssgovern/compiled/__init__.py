@@ -61,7 +61,7 @@ def twin(*classes: type, **objects: object) -> Callable[[F], F]:
     The arguments are the Python objects that the C code needs (see `c/twins.h`). `limits` and a
     method's own class are always passed.
     """
-    shared = {"limits": vars(limits), **{each.__name__: each for each in classes}, **objects}
+    shared = {"limits": vars(limits), **{kind.__name__: kind for kind in classes}, **objects}
 
     def pair(reference: F) -> F:
         if WHY_PURE:

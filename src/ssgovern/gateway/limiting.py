@@ -59,7 +59,9 @@ class SharedLimitService:
         )
 
         async def answer(asked: Any, _: object) -> Any:
-            values = [entry.value for each in asked.descriptors for entry in each.entries]
+            values = [
+                entry.value for descriptor in asked.descriptors for entry in descriptor.entries
+            ]
             is_admitted = await self._admits(asked.domain, "".join(values))
             return response(overall_code="OK" if is_admitted else "OVER_LIMIT")
 

@@ -163,7 +163,7 @@ def for_http(instances: Sequence[Instance]) -> Sequence[Instance]:
 
     A service that has only those keeps them: its caller has chosen it, and Triple can serve HTTP.
     """
-    return [each for each in instances if _serves_http(each)] or instances
+    return [instance for instance in instances if _serves_http(instance)] or instances
 
 
 def _serves_http(instance: Instance) -> bool:
@@ -183,8 +183,8 @@ def dubbo_ports(port: int, metadata: Mapping[str, str]) -> list[int]:
     ports: list[object] = [port]
     # Any client can write this metadata, so a malformed value must not raise.
     with suppress(ValueError, TypeError, KeyError, RecursionError):
-        ports += [each["port"] for each in json.loads(metadata.get("dubbo.endpoints", ""))]
-    return sorted({each for each in ports if isinstance(each, int)})
+        ports += [endpoint["port"] for endpoint in json.loads(metadata.get("dubbo.endpoints", ""))]
+    return sorted({candidate for candidate in ports if isinstance(candidate, int)})
 
 
 def application_of(service: str, metadata: Mapping[str, str]) -> str:
@@ -194,7 +194,7 @@ def application_of(service: str, metadata: Mapping[str, str]) -> str:
 
 def count_processes(instances: Sequence[Instance]) -> int:
     """Count a process with Spring Cloud and Dubbo once, although it registers both of its ports."""
-    of_dubbo = sum(is_of_dubbo(each.metadata) for each in instances)
+    of_dubbo = sum(is_of_dubbo(instance.metadata) for instance in instances)
     return max(of_dubbo, len(instances) - of_dubbo)
 
 

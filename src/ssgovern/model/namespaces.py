@@ -53,10 +53,10 @@ class NamespaceNames:
     def __init__(self, named: Iterable[NamedNamespace] = (), home: str = DEFAULT_NAMESPACE) -> None:
         self.home = home
         """The namespace that holds `NAMESPACES_GROUP`."""
-        self._by_id = {each.id: each for each in named}
+        self._by_id = {namespace.id: namespace for namespace in named}
         self._ids: dict[str, list[str]] = {}
-        for each in self._by_id.values():
-            self._ids.setdefault(each.name, []).append(each.id)
+        for namespace in self._by_id.values():
+            self._ids.setdefault(namespace.name, []).append(namespace.id)
 
     def __iter__(self) -> Iterator[NamedNamespace]:
         return iter(self._by_id.values())

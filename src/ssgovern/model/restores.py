@@ -32,13 +32,17 @@ def awaits_owners(listed: Collection[Instance]) -> bool:
     An incomplete list is sent if an instance may have been taken out of traffic since the restore,
     unless the subscriber would then have no instance at all.
     """
-    missing = [each for each in listed if is_unclaimed(each) and not _is_withdrawn(each)]
-    available = sum(each.available for each in listed)
+    missing = [
+        instance for instance in listed if is_unclaimed(instance) and not _is_withdrawn(instance)
+    ]
+    available = sum(instance.available for instance in listed)
     if len(missing) <= available:
         return False
     # A restore gives every unclaimed instance the revision that its service had in the backup.
-    backup_revision = min(each.revision for each in missing)
-    is_urgent = any(_is_withdrawn(each) and each.revision > backup_revision for each in listed)
+    backup_revision = min(instance.revision for instance in missing)
+    is_urgent = any(
+        _is_withdrawn(instance) and instance.revision > backup_revision for instance in listed
+    )
     return not (is_urgent and available)
 
 
@@ -53,7 +57,7 @@ class KeptInstances:
     """
 
     def __init__(self, before: Iterable[Instance]) -> None:
-        self._kept = {each.id: each for each in before if each.available}
+        self._kept = {instance.id: instance for instance in before if instance.available}
         self._available_before = len(self._kept)
         self._unclaimed: set[str] = set()
 
@@ -62,11 +66,18 @@ class KeptInstances:
 
     def merge(self, listed: Collection[Instance]) -> list[Instance]:
         """Return the cluster's newest list, with the kept instances that it still lacks."""
-        unclaimed = {each.id for each in listed if is_unclaimed(each) and each.enabled}
-        settled = ({each.id for each in listed} | self._unclaimed) - unclaimed
+        unclaimed = {
+            instance.id for instance in listed if is_unclaimed(instance) and instance.enabled
+        }
+        settled = ({instance.id for instance in listed} | self._unclaimed) - unclaimed
         self._unclaimed = unclaimed
-        self._kept = {name: each for name, each in self._kept.items() if name not in settled}
-        if sum(each.available for each in listed) >= self._available_before:
+        self._kept = {
+            name: instance for name, instance in self._kept.items() if name not in settled
+        }
+        if sum(instance.available for instance in listed) >= self._available_before:
             # The service is as large as before, so the missing instances have been replaced.
             self._kept = {}
-        return [*(each for each in listed if each.id not in self._kept), *self._kept.values()]
+        return [
+            *(instance for instance in listed if instance.id not in self._kept),
+            *self._kept.values(),
+        ]

@@ -22,13 +22,16 @@ def cores_max(root: Path = Path("/")) -> int:
     """Return this process's CPU quota in whole cores, rounded up; 0 if it has none."""
     quotas = _numbers(root, "", "cpu.max")
     quotas += _numbers(root, "cpu", "cpu.cfs_quota_us", "cpu.cfs_period_us")
-    return min((math.ceil(each[0] / each[1]) for each in quotas if len(each) == 2), default=0)
+    return min((math.ceil(quota[0] / quota[1]) for quota in quotas if len(quota) == 2), default=0)
 
 
 def memory_bytes_max(root: Path = Path("/")) -> int:
     """Return this process's memory limit; 0 if it has none."""
     sizes = _numbers(root, "", "memory.max") + _numbers(root, "memory", "memory.limit_in_bytes")
-    return min((size for each in sizes for size in each if size < _NO_LIMIT), default=0)
+    return min(
+        (size for limits_of_group in sizes for size in limits_of_group if size < _NO_LIMIT),
+        default=0,
+    )
 
 
 def _numbers(root: Path, controller: str, *files: str) -> list[list[int]]:
@@ -41,8 +44,8 @@ def _numbers(root: Path, controller: str, *files: str) -> list[list[int]]:
             own = Path(path.lstrip("/") if (top / path.lstrip("/")).is_dir() else "")
             for group in (own, *own.parents) if controller in controllers.split(",") else ():
                 paths = [top / group / file for file in files]
-                words = " ".join(each.read_text() for each in paths if each.exists()).split()
-                found.append([int(each) for each in words if each.isdigit()])
+                words = " ".join(file.read_text() for file in paths if file.exists()).split()
+                found.append([int(word) for word in words if word.isdigit()])
     except OSError as error:
         log.debug("no limit is known from %s: %s", files[0], error)
     return found
@@ -76,7 +79,7 @@ def describe_probe(host: str, port: int, path: str = "", cert: str = "", key: st
         "host": "127.0.0.1" if is_any(host) else host,
         "port": port,
         "path": path,
-        "certificate": [os.path.abspath(each) for each in (cert, key) if cert],
+        "certificate": [os.path.abspath(file_name) for file_name in (cert, key) if cert],
     }
     try:
         Path(file).write_text(json.dumps(probe), encoding="utf-8")

@@ -84,7 +84,7 @@ def with_entries(*, built_in: bool = False) -> tuple[str, ...]:
     `built_in` excludes third-party capabilities.
     """
     found = installed(NodeComponents, built_in=built_in)
-    return tuple(each.name for each in found.values() if each.part)
+    return tuple(components.name for components in found.values() if components.part)
 
 
 def has_part(capability: str) -> bool:

@@ -65,7 +65,7 @@ class CallStatus(IntEnum):
     UNAUTHENTICATED = 16
 
 
-_TRAILERS = {each: literal(b"grpc-status", b"%d" % each) for each in CallStatus}
+_TRAILERS = {status: literal(b"grpc-status", b"%d" % status) for status in CallStatus}
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes | memoryview) -> bytes:
@@ -160,7 +160,9 @@ class Http2Server:
             _MAX_HEADER_LIST: limits.GRPC_HEADER_BYTES_MAX,
         }
         self._output = [
-            frame(SETTINGS, 0, 0, b"".join(struct.pack(">HI", *each) for each in settings.items())),
+            frame(
+                SETTINGS, 0, 0, b"".join(struct.pack(">HI", *entry) for entry in settings.items())
+            ),
             frame(WINDOW, 0, 0, (_OUR_WINDOW - _DEFAULT_WINDOW).to_bytes(4)),
         ]
 

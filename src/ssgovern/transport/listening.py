@@ -43,8 +43,8 @@ class _Acceptor:
     def serve(self, server: asyncio.Server) -> None:
         """Accept from a server's sockets, unless its loop accepts in batches, as asyncio's does."""
         if not issubclass(type(server), asyncio.Server):
-            for each in server.sockets:
-                self._sockets.append(socket.fromfd(each.fileno(), each.family, each.type))
+            for sock in server.sockets:
+                self._sockets.append(socket.fromfd(sock.fileno(), sock.family, sock.type))
                 self._sockets[-1].settimeout(0.0)
 
     def close(self) -> None:
@@ -140,7 +140,7 @@ class Listening:
     @property
     def hosts(self) -> list[str]:
         """The address of every socket."""
-        return [each.getsockname()[0] for server in self._servers for each in server.sockets]
+        return [sock.getsockname()[0] for server in self._servers for sock in server.sockets]
 
     def close(self) -> None:
         """Stop accepting connections."""
@@ -174,17 +174,21 @@ async def listen(
     found = Listening()
     hosts = host.split(",")
     if "::" in hosts:
-        hosts = ["::", *(each for each in hosts if each not in ("::", "0.0.0.0")), "0.0.0.0"]
+        hosts = [
+            "::",
+            *(address for address in hosts if address not in ("::", "0.0.0.0")),
+            "0.0.0.0",
+        ]
     try:
-        for each in hosts:
+        for address in hosts:
             acceptor = _Acceptor(make, backlog, gate)
             try:
                 server = await loop.create_server(
-                    acceptor, each, port, backlog=backlog, reuse_port=is_shared
+                    acceptor, address, port, backlog=backlog, reuse_port=is_shared
                 )
             except OSError as error:
                 # Skip `::` if IPv6 is unavailable. IPv4 clients are still served on 0.0.0.0.
-                if each == "::" and error.errno not in _TAKEN:
+                if address == "::" and error.errno not in _TAKEN:
                     continue
                 raise
             found.add(server, acceptor)

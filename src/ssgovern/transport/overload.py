@@ -80,7 +80,7 @@ class OverloadReport:
 
     def recent(self) -> dict[tuple[str, Shortage], Episode]:
         """Return the episodes that are still reported. The port is empty for the whole node."""
-        return {key: each for key, each in self._episodes.items() if self._is_recent(each)}
+        return {key: episode for key, episode in self._episodes.items() if self._is_recent(episode)}
 
     def _episode(self, port: str, shortage: Shortage) -> Episode:
         episode = self._episodes.get((port, shortage))

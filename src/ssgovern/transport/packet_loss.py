@@ -63,7 +63,7 @@ class LossMeter:
     @property
     def percent(self) -> int:
         """The share of packets that were lost, or 0 unless the loss has been persistent."""
-        lost = [each.resent - each.duplicated for each in self._samples]
+        lost = [counts.resent - counts.duplicated for counts in self._samples]
         if sum(count > 0 for count in lost) < _LOSSY_SAMPLES_MIN:
             return 0
-        return 100 * max(0, sum(lost)) // max(1, sum(each.sent for each in self._samples))
+        return 100 * max(0, sum(lost)) // max(1, sum(counts.sent for counts in self._samples))

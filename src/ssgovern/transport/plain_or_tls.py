@@ -42,9 +42,9 @@ class PlainOrTls:
 
     def stop(self) -> None:
         """Abort the connections that have no protocol yet."""
-        for each in list(self.silent):
-            each.transport.abort()
-            each.connection_lost(None)
+        for undecided in list(self.silent):
+            undecided.transport.abort()
+            undecided.connection_lost(None)
 
 
 class _Undecided(asyncio.Protocol):

@@ -43,14 +43,14 @@ def meaning_of(entry: native_pb2.AuditEntry) -> Meaning:
         return Meaning(_OF_MARK[operation], subject.removeprefix(_MARK))
     if operation == "config.publish" and subject.startswith(_RECORD):
         return Meaning(NAMED, subject.removeprefix(_RECORD))
-    for each in entry.changes:
-        match operation, each.name:
+    for field in entry.changes:
+        match operation, field.name:
             case "access.set_role", "approval":
-                return Meaning("namespace.approval_on", each.after)
+                return Meaning("namespace.approval_on", field.after)
             case "access.remove_role", "approval":
-                return Meaning("namespace.approval_off", each.before)
+                return Meaning("namespace.approval_off", field.before)
             case "config.refuse", "decision":
-                return Meaning(f"config.{each.after}", subject)
+                return Meaning(f"config.{field.after}", subject)
             case _:
                 continue
     return Meaning(operation, subject)

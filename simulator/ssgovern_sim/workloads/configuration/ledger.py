@@ -85,7 +85,7 @@ class ItemsLedger:
         if existing is None or existing.began != message.attempt.revision or existing.versions:
             return
         if message.members:
-            versions = {each.item: each.version for each in message.members}
+            versions = {member.item: member.version for member in message.members}
             self.releases[key] = ExpectedRelease(existing.began, versions)
         else:
             del self.releases[key]
@@ -115,8 +115,8 @@ class ItemsLedger:
         del self.waiting[key]
         prepared = waiting.version.revision
         if any(
-            (key.service, prepared) == (each.item, each.revision)
-            for each in message.release.members
+            (key.service, prepared) == (member.item, member.revision)
+            for member in message.release.members
         ):
             self.items.setdefault(key, []).append(waiting.version._replace(revision=revision))
 
@@ -181,13 +181,17 @@ class ItemsLedger:
             found = [] if item is None else item.versions
             contents = [
                 None if version.deleted else version.content
-                for version in (pb.ConfigVersion.FromString(each) for each in found)
+                for version in (pb.ConfigVersion.FromString(encoded) for encoded in found)
             ]
-            if contents != [each.content for each in expected[len(expected) - len(found) :]] or (
-                expected and not found
-            ):
+            if contents != [
+                publication.content for publication in expected[len(expected) - len(found) :]
+            ] or (expected and not found):
                 yield f"{key} is {contents}, not {expected}"
 
     def at(self, key: ServiceKey, revision: int) -> list[Published]:
         """Return the versions that an item had at a revision."""
-        return [each for each in self.items.get(key, ()) if each.revision <= revision]
+        return [
+            publication
+            for publication in self.items.get(key, ())
+            if publication.revision <= revision
+        ]

@@ -180,7 +180,7 @@ class Publisher(RawClient):
     def _check_part(self, release: str, item: str, number: int, seen: ConfigVersion | None) -> None:
         if seen is None:
             later = self._items(item).items.get(_key(item), [])[number - 1 :]
-            is_applied = any(each.content is None for each in later)
+            is_applied = any(publication.content is None for publication in later)
         else:
             is_applied = seen.version >= number
         if not is_applied:
@@ -232,7 +232,9 @@ class Publisher(RawClient):
         for shard in self.checker.ledger.shards:
             ledger = shard.parts.get("config")
             if isinstance(ledger, ItemsLedger):
-                undecided = [key for key, each in ledger.releases.items() if not each.versions]
+                undecided = [
+                    key for key, release in ledger.releases.items() if not release.versions
+                ]
                 if ledger.waiting or undecided:
                     self.checker.fail(f"W4: {ledger.waiting} wait, {undecided} are undecided")
         if self._all is not None:

@@ -43,9 +43,9 @@ class Expected:
         if self.commits is False:
             return [(pb.UNDO, number) for number in self.waiting[-1:]]
         if self.pattern == pb.JOINED:
-            of_at = [each for each in self.waiting if self.joined[each].mode == pb.AT]
-            others = [each for each in self.waiting if each not in of_at]
-            return [(pb.CONFIRM, each) for each in (*of_at, *others[:1]) if self.commits]
+            of_at = [branch for branch in self.waiting if self.joined[branch].mode == pb.AT]
+            others = [branch for branch in self.waiting if branch not in of_at]
+            return [(pb.CONFIRM, branch) for branch in (*of_at, *others[:1]) if self.commits]
         if self.pattern == pb.MESSAGE and not self.commits:
             return [(pb.CHECK, 0)] if self.is_checking else []
         return [(pb.DO, number) for number in self.waiting[:1]]
@@ -54,7 +54,7 @@ class Expected:
         """Return the rows that the transaction has locked."""
         if self.state not in (pb.OPEN, pb.UNDOING):
             return set()
-        return {(each.resource, row) for each in self.joined.values() for row in each.rows}
+        return {(branch.resource, row) for branch in self.joined.values() for row in branch.rows}
 
     def decide(self, *, commit: bool) -> None:
         self.commits = commit
@@ -99,9 +99,9 @@ class TransactionsLedger:
             expected := self.transactions.get(getattr(entry, kind).id)
         ):
             self._change(expected, entry)
-        for each in self.transactions.values():
-            if each.waiting:
-                each.was_due.update(each.due())
+        for expectation in self.transactions.values():
+            if expectation.waiting:
+                expectation.was_due.update(expectation.due())
 
     def _begin(self, begin: pb.BeginRequest, number_min: int) -> None:
         name = begin.id or f"{begin.address}:{self._number(number_min)}"
@@ -128,9 +128,11 @@ class TransactionsLedger:
     def _join(self, expected: Expected, entry: pb.Entry) -> None:
         branch = entry.join.branch
         rows = {(branch.resource, row) for row in branch.rows}
-        others = (each for each in self.transactions.values() if each is not expected)
-        is_repeat = any(each.join_key == branch.join_key for each in expected.joined.values())
-        if not is_repeat and not any(rows & each.rows() for each in others):
+        others = (
+            expectation for expectation in self.transactions.values() if expectation is not expected
+        )
+        is_repeat = any(other.join_key == branch.join_key for other in expected.joined.values())
+        if not is_repeat and not any(rows & expectation.rows() for expectation in others):
             number = self._number(entry.number_min)
             if entry.version and entry.join.will_report:
                 expected.unready.add(number)
@@ -156,6 +158,10 @@ class TransactionsLedger:
             for (_, resource), holders in part.locks.items()
             for row, holder in holders.items()
         }
-        right = {row: name for name, each in self.transactions.items() for row in each.rows()}
+        right = {
+            row: name
+            for name, expectation in self.transactions.items()
+            for row in expectation.rows()
+        }
         if held != right:
             yield f"the locks are {held}, but the log says {dict(sorted(right.items()))}"

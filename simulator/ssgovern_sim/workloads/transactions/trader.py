@@ -47,8 +47,8 @@ class Trader(RawClient):
         async with self._registry, asyncio.TaskGroup() as tasks:
             worker = Worker(self._coordinator.client, self._carry_out)
             worker.offer(
-                pb.Offer(namespace=DEFAULT_NAMESPACE, resource=each, process=self._process)
-                for each in _RESOURCES
+                pb.Offer(namespace=DEFAULT_NAMESPACE, resource=resource, process=self._process)
+                for resource in _RESOURCES
             )
             tasks.create_task(worker.run())
             while True:
@@ -145,6 +145,6 @@ class Trader(RawClient):
         """Check that every transaction has ended."""
         for shard in self.checker.ledger.shards:
             if isinstance(part := shard.parts.get(TRANSACTIONS), TransactionsLedger):
-                for name, each in part.transactions.items():
-                    has_ended = each.state in (pb.COMMITTED, pb.UNDONE)
-                    self.checker.expect(has_ended, f"X4: {name} has not ended: {each}")
+                for name, expectation in part.transactions.items():
+                    has_ended = expectation.state in (pb.COMMITTED, pb.UNDONE)
+                    self.checker.expect(has_ended, f"X4: {name} has not ended: {expectation}")

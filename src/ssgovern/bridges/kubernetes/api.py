@@ -91,7 +91,7 @@ class KubeApi:
             headers = _accept(kind, "List")
             async with self._open("GET", kind.path(namespace), headers, 0, params=query) as answer:
                 page = _parsed(await answer.aread(), "items")
-            found |= {name_of(each): _slim(each) for each in page["items"] or ()}
+            found |= {name_of(item): _slim(item) for item in page["items"] or ()}
             query["continue"] = page["metadata"].get("continue", "")
             if not query["continue"]:
                 return found, page["metadata"]["resourceVersion"]

@@ -66,10 +66,10 @@ def _names(_: click.Context, __: click.Parameter, given: str | tuple[str, ...] |
 
 def _ports(_: click.Context, __: click.Parameter, given: tuple[str, ...]) -> dict[str, int]:
     ports: dict[str, int] = {}
-    for each in given:
-        found = re.fullmatch(r"([^=]+)(?:=([0-9]{1,5}))?", each)
+    for option in given:
+        found = re.fullmatch(r"([^=]+)(?:=([0-9]{1,5}))?", option)
         if found is None or not 0 < (port := int(found[2] or 80)) <= 65535:
-            raise click.BadParameter(f"{each!r} is neither PATTERN nor PATTERN=PORT")
+            raise click.BadParameter(f"{option!r} is neither PATTERN nor PATTERN=PORT")
         ports.setdefault(found[1], port)
     return ports
 
@@ -217,7 +217,11 @@ async def _run(
     await for_each(lists.values(), WatchedList.refresh)
     for direction in directions:
         await direction.step(must_read=is_single, is_first=True)
-    imports = [each for each in directions if isinstance(each, Bridge) and not given["dry_run"]]
+    imports = [
+        candidate
+        for candidate in directions
+        if isinstance(candidate, Bridge) and not given["dry_run"]
+    ]
     if is_single:
         for bridge in imports:
             await bridge.renew(bridge.directions[0])
@@ -227,8 +231,8 @@ async def _run(
         f" ({target.namespace}/{target.group_name}) in step; Ctrl-C stops"
     )
     async with asyncio.TaskGroup() as tasks:
-        for each in lists.values():
-            tasks.create_task(each.follow())
+        for watched in lists.values():
+            tasks.create_task(watched.follow())
         for bridge in imports:
             tasks.create_task(keep_healthy(bridge, given["ttl"]))
         await asyncio.sleep(given["interval"])

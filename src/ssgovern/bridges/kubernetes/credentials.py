@@ -61,7 +61,7 @@ class KubeAccess:
 def find_access(kubeconfig: str | None, context: str | None) -> KubeAccess:
     """Return the access that the options and the environment name. Raises ConfigError."""
     listed = os.environ.get("KUBECONFIG") or os.path.expanduser("~/.kube/config")
-    files = [Path(each) for each in listed.split(os.pathsep) if os.path.isfile(each)]
+    files = [Path(part) for part in listed.split(os.pathsep) if os.path.isfile(part)]
     if kubeconfig:
         files = [Path(kubeconfig)]
     host = os.environ.get("KUBERNETES_SERVICE_HOST")
@@ -95,14 +95,14 @@ def _from_files(files: list[Path], wanted: str | None) -> KubeAccess:
         document = yaml.safe_load(file.read_bytes()) or {}
         wanted = wanted or document.get("current-context")
         for kind in ("context", "cluster", "user"):
-            for each in document.get(f"{kind}s") or ():
-                entry = each[kind] or {}
+            for named_entry in document.get(f"{kind}s") or ():
+                entry = named_entry[kind] or {}
                 entry |= {
                     key: str(file.parent / entry[key]) for key in _PATH_KEYS if entry.get(key)
                 }
                 if os.sep in (command := (entry.get("exec") or {}).get("command", "")):
                     entry["exec"]["command"] = str(file.absolute().parent / command)
-                named.setdefault((kind, each["name"]), entry)
+                named.setdefault((kind, named_entry["name"]), entry)
     if (context := named.get(("context", wanted or ""))) is None:
         known = ", ".join(name for kind, name in named if kind == "context") or "none"
         raise ConfigError(f"choose a context with --context; the kubeconfig has {known}")
@@ -142,7 +142,7 @@ async def _run_plugin(plugin: Mapping[str, Any]) -> str:
     """Return the token that a kubeconfig's `exec` prints, as those of EKS, GKE and AKS do."""
     command = str(plugin.get("command"))
     request = {"apiVersion": plugin.get("apiVersion"), "kind": "ExecCredential"}
-    variables = {each["name"]: each["value"] for each in plugin.get("env") or ()}
+    variables = {variable["name"]: variable["value"] for variable in plugin.get("env") or ()}
     variables["KUBERNETES_EXEC_INFO"] = json.dumps(request | {"spec": {"interactive": False}})
     try:
         child = await asyncio.create_subprocess_exec(

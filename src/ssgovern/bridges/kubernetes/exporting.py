@@ -84,7 +84,9 @@ class Exporter:
 
     def port_of(self, service: str) -> int | None:
         """Return the port of a service's Service; None if the service is not exported."""
-        return next((n for it, n in self.ports.items() if NameFilter((it,))(service)), None)
+        return next(
+            (n for pattern, n in self.ports.items() if NameFilter((pattern,))(service)), None
+        )
 
     def plan(
         self, ours: Iterable[SideInstance], found: Mapping[ObjectKind, Mapping[str, KubeObject]]
@@ -92,11 +94,17 @@ class Exporter:
         """Return the changes that make the objects match our instances."""
         plan, named = ExportPlan(), found[self.kinds[0]]
         instances: defaultdict[str, list[Instance]] = defaultdict(list)
-        for each in ours:
-            instances[each.service].append(each.instance)
-        holders = {name: annotation_of(it, SERVICE) for name, it in named.items() if self.owns(it)}
+        for instance in ours:
+            instances[instance.service].append(instance.instance)
+        holders = {
+            name: annotation_of(resource, SERVICE)
+            for name, resource in named.items()
+            if self.owns(resource)
+        }
         kept = set()
-        for service in sorted(instances, key=lambda it: (it != kubernetes_name(it), it)):
+        for service in sorted(
+            instances, key=lambda instance: (instance != kubernetes_name(instance), instance)
+        ):
             if (port := self.port_of(service)) is None:
                 continue
             name = kubernetes_name(service)
@@ -116,7 +124,9 @@ class Exporter:
                         wanted["spec"] |= _families(service, usable, present, plan)
                     if present is None or self.owns(present):
                         plan.changes[name] += _changes(kind, wanted, present)
-        kept |= {(SERVICES, name) for name, it in holders.items() if self.port_of(it) is not None}
+        kept |= {
+            (SERVICES, name) for name, holder in holders.items() if self.port_of(holder) is not None
+        }
         for kind in reversed(self.kinds):
             for name, present in found[kind].items():
                 if self.owns(present) and (kind, name) not in kept:
@@ -129,22 +139,30 @@ class Exporter:
     def _usable(self, service: str, instances: list[Instance], plan: ExportPlan) -> list[Instance]:
         """Return one instance for each valid address. One invalid address fails a whole object."""
         usable: dict[tuple[str, int], Instance] = {}
-        for each in sorted(instances, key=lambda it: (it.host, it.port, it.available, it.id)):
-            is_name = self.is_istio and _HOST_NAME.fullmatch(each.host.lower())
-            if not (_family(each.host) or (is_name and each.host.lower() != "localhost")):
+        for instance in sorted(
+            instances,
+            key=lambda registered: (
+                registered.host,
+                registered.port,
+                registered.available,
+                registered.id,
+            ),
+        ):
+            is_name = self.is_istio and _HOST_NAME.fullmatch(instance.host.lower())
+            if not (_family(instance.host) or (is_name and instance.host.lower() != "localhost")):
                 plan.problems[service] = (
-                    f"{service} is exported without {each.address}: Kubernetes accepts only IP"
+                    f"{service} is exported without {instance.address}: Kubernetes accepts only IP"
                     " addresses that other machines can reach"
                 )
-            elif not is_portless(each):
-                usable[each.host, each.port] = each
+            elif not is_portless(instance):
+                usable[instance.host, instance.port] = instance
         return list(usable.values())
 
     def _objects(
         self, service: str, port: int, instances: Sequence[Instance]
     ) -> Iterator[tuple[ObjectKind, KubeObject]]:
         name = kubernetes_name(service)
-        is_grpc = any(each.metadata.get("protocol") == "grpc" for each in instances)
+        is_grpc = any(instance.metadata.get("protocol") == "grpc" for instance in instances)
         # Meshes and gateways take the protocol from the port's name.
         protocol = "grpc" if is_grpc else "http" if port == 80 else "tcp"
 
@@ -160,13 +178,13 @@ class Exporter:
             return kind, head | fields
 
         if self.is_istio:
-            if available := [each for each in instances if each.available]:
+            if available := [instance for instance in instances if instance.available]:
                 yield made(SERVICE_ENTRIES, name, {}, spec=_entry(name, port, protocol, available))
             return
         yield made(SERVICES, name, {}, spec={"ports": [{"name": protocol, "port": port}]})
         groups: defaultdict[tuple[str, int], list[KubeObject]] = defaultdict(list)
-        for each in instances:
-            groups[_family(each.host), each.port].append(_endpoint(each))
+        for instance in instances:
+            groups[_family(instance.host), instance.port].append(_endpoint(instance))
         for (family, number), endpoints in groups.items():
             for start in range(0, len(endpoints), _SLICE_ENDPOINTS_MAX):
                 yield made(
@@ -200,7 +218,7 @@ def _families(
     A Service's address leads only to endpoints of its own family. An existing Service can gain the
     second family, but cannot change its first.
     """
-    needed = {_family(each.host) for each in instances}
+    needed = {_family(instance.host) for instance in instances}
     both = {"ipFamilyPolicy": "PreferDualStack"}
     if present is None:
         return {"ipFamilies": list(needed)} if len(needed) == 1 else both if needed else {}
@@ -234,15 +252,15 @@ def _entry(name: str, port: int, protocol: str, instances: Sequence[Instance]) -
             "address": instance.host.lower(),
             "ports": {protocol: instance.port},
             "weight": max(1, round(instance.weight)),
-            "labels": {key: it for key, it in labels.items() if LABEL_VALUE.fullmatch(it)},
+            "labels": {key: label for key, label in labels.items() if LABEL_VALUE.fullmatch(label)},
         }
 
     return {
         "hosts": [f"{name}.{ISTIO_DOMAIN}"],
         "location": "MESH_EXTERNAL",
-        "resolution": "STATIC" if all(_family(each.host) for each in instances) else "DNS",
+        "resolution": "STATIC" if all(_family(instance.host) for instance in instances) else "DNS",
         "ports": [{"name": protocol, "number": port, "protocol": protocol.upper()}],
-        "endpoints": [endpoint(each) for each in instances],
+        "endpoints": [endpoint(instance) for instance in instances],
     }
 
 
@@ -263,8 +281,8 @@ def _is_within(wanted: object, found: object, key: str = "") -> bool:
     """Whether a value is as wanted, apart from fields that the server or an operator has added."""
     if isinstance(wanted, dict) and isinstance(found, dict) and key != "labels":
         return all(
-            _is_within(it, found.get(name), "" if key == "metadata" else name)
-            for name, it in wanted.items()
+            _is_within(field_value, found.get(name), "" if key == "metadata" else name)
+            for name, field_value in wanted.items()
         )
     if isinstance(wanted, list) and isinstance(found, list):
         return len(wanted) == len(found) and all(map(_is_within, wanted, found, strict=False))

@@ -49,9 +49,9 @@ class Imports:
     ) -> None:
         """Add the instances of one Kubernetes namespace. The objects are given by name."""
         slices_of: defaultdict[str, list[KubeObject]] = defaultdict(list)
-        for each in slices.values():
-            if EXPORTED_BY not in labels_of(each):
-                slices_of[labels_of(each).get(SLICE_OF, "")].append(each)
+        for endpoint_slice in slices.values():
+            if EXPORTED_BY not in labels_of(endpoint_slice):
+                slices_of[labels_of(endpoint_slice).get(SLICE_OF, "")].append(endpoint_slice)
         self.empty.add(namespace)
         for name, service in services.items():
             if labels_of(service).get(IMPORT, "").lower() != "true":
@@ -73,23 +73,25 @@ class Imports:
             family = (service["spec"].get("ipFamilies") or ["IPv4"])[0]
             self.instances += [
                 SideInstance(ours, instance)
-                for each in slices_of[name]
-                if each["addressType"] in (family, "FQDN")
-                for instance in _instances(namespace, each, port, pods)
+                for endpoint_slice in slices_of[name]
+                if endpoint_slice["addressType"] in (family, "FQDN")
+                for instance in _instances(namespace, endpoint_slice, port, pods)
             ]
 
 
 def _chosen_port(service: KubeObject) -> KubeObject | None:
     wanted = annotation_of(service, PORT)
     ports: list[KubeObject] = service["spec"].get("ports") or []
-    named = [it for it in ports if wanted in ("", it.get("name"), str(it["port"]))]
-    targeted = [it for it in ports if wanted == str(it.get("targetPort"))]
+    named = [port for port in ports if wanted in ("", port.get("name"), str(port["port"]))]
+    targeted = [port for port in ports if wanted == str(port.get("targetPort"))]
     return next(iter(named or targeted), None)
 
 
 def _port_metadata(port: KubeObject) -> dict[str, str]:
     # gRPC ports often have a transport, such as kubernetes.io/h2c, as their `appProtocol`.
-    declared, named = (port.get(it, "").lower().partition("-")[0] for it in ("appProtocol", "name"))
+    declared, named = (
+        port.get(key, "").lower().partition("-")[0] for key in ("appProtocol", "name")
+    )
     return {
         "protocol": "grpc" if "grpc" in (declared, named) else "",
         "secure": "true" if (declared or named) == "https" else "",
@@ -101,7 +103,11 @@ def _instances(
 ) -> Iterator[Instance]:
     name = port.get("name", "")
     # A named target port may have another number in each slice, or be missing from some.
-    numbers = [it.get("port") for it in listed.get("ports") or () if it.get("name", "") == name]
+    numbers = [
+        slice_port.get("port")
+        for slice_port in listed.get("ports") or ()
+        if slice_port.get("name", "") == name
+    ]
     if not any(numbers):
         return
     of_port = _port_metadata(port)

@@ -20,11 +20,11 @@ def deployment_of(
 ) -> str | None:
     """Return its name; None if there is none and none is needed. Raises ConfigError."""
     versions = {
-        name: first_label(each["spec"]["template"], VERSION_LABELS)
-        for name, each in sorted(deployments.items())
-        if first_label(each["spec"]["template"], _SERVICE_LABELS) == service
+        name: first_label(deployment["spec"]["template"], VERSION_LABELS)
+        for name, deployment in sorted(deployments.items())
+        if first_label(deployment["spec"]["template"], _SERVICE_LABELS) == service
     }
-    names = [name for name, each in versions.items() if each == version]
+    names = [name for name, other in versions.items() if other == version]
     if len(names) > 1:
         raise ConfigError(
             f"the Deployments {', '.join(names)} all run {service} {version}: give the pods of all"
@@ -32,7 +32,7 @@ def deployment_of(
         )
     # If the service has no Deployment at all, the namespace or the labels are wrong.
     if not names and (instances or not versions):
-        known = ", ".join(f"{name} ({each or 'no version'})" for name, each in versions.items())
+        known = ", ".join(f"{name} ({other or 'no version'})" for name, other in versions.items())
         raise ConfigError(
             f"no Deployment's pods have the labels app.kubernetes.io/name={service} and"
             f" {VERSION_LABELS[0]}={version}; the service's Deployments: {known or 'none'}"

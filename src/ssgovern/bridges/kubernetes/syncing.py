@@ -99,7 +99,7 @@ class KubeSource:
         """Return the instances of the wanted services."""
         found = Imports()
         for namespace, lists in self._lists.items():
-            found.add_namespace(namespace, *(each.current() for each in lists))
+            found.add_namespace(namespace, *(watched.current() for watched in lists))
         # Kubernetes lists a namespace that does not exist as an empty one.
         for namespace in sorted(found.empty - self._empty):
             self._progress.note(
@@ -109,7 +109,7 @@ class KubeSource:
         self._empty, self.read_at_s = found.empty, asyncio.get_running_loop().time()
         self._mirror.unclear = found.unclear
         self._problems.replace(found.unclear | found.skipped)
-        return [each for each in found.instances if wanted(each.service)]
+        return [instance for instance in found.instances if wanted(instance.service)]
 
 
 class PersistentSide(OurSide):
@@ -122,7 +122,7 @@ class PersistentSide(OurSide):
         """Return a service's instances. Unlike `read`, raise if the token may not see them."""
         registry = await self._cluster_client.registry(self._namespace)
         found = await registry.get(service, group=self._group)
-        return [SideInstance(service, each) for each in found]
+        return [SideInstance(service, instance) for instance in found]
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy."""
@@ -194,18 +194,22 @@ class Export:
             self._problems.replace(plan.problems)
 
     def _found(self) -> dict[ObjectKind, Mapping[str, KubeObject]]:
-        return {kind: each.current() for kind, each in self._lists.items()}
+        return {kind: watched.current() for kind, watched in self._lists.items()}
 
     async def _read_ours(self) -> list[SideInstance]:
         exporter = self._exporter
         ours = await self._ours.read(NameFilter(tuple(exporter.ports)))
         # A list omits what the token may not read, so ask by name before endpoints are deleted.
         with_endpoints = self._found()[exporter.kinds[-1]].values()
-        vanished = {annotation_of(each, SERVICE) for each in with_endpoints if exporter.owns(each)}
-        for service in sorted(vanished - {each.service for each in ours} - {""}):
+        vanished = {
+            annotation_of(resource, SERVICE)
+            for resource in with_endpoints
+            if exporter.owns(resource)
+        }
+        for service in sorted(vanished - {instance.service for instance in ours} - {""}):
             if exporter.port_of(service) is not None:
                 ours += await self._ours.read_one(service)
-        return [each for each in ours if each.origin != origin_of(exporter.name)]
+        return [instance for instance in ours if instance.origin != origin_of(exporter.name)]
 
     async def _apply(self, changes: Sequence[ObjectChange]) -> None:
         for method, kind, name, body in changes:

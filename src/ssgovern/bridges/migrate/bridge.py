@@ -64,9 +64,9 @@ class Bridge:
     def summary(self) -> str:
         """Describe the copies that the bridge keeps."""
         return ", ".join(
-            f"{counted(len(each.mirror.copies), 'instance')} of {each.source.title} "
-            f"copied to {each.target.title}"
-            for each in self.directions
+            f"{counted(len(direction.mirror.copies), 'instance')} of {direction.source.title} "
+            f"copied to {direction.target.title}"
+            for direction in self.directions
         )
 
     async def step(self, *, must_read: bool = False, is_first: bool = False) -> None:
@@ -83,17 +83,19 @@ class Bridge:
         self.is_in_step = has_read = None not in listed
         now_s = asyncio.get_running_loop().time()
         async with asyncio.TaskGroup() as tasks:
-            for each in self.directions:
-                changes = each.mirror.plan(lists[each.source], lists[each.target], now_s)
-                tasks.create_task(self.write(each, changes))
-                self.report(each, changes if has_read else None)
+            for direction in self.directions:
+                changes = direction.mirror.plan(
+                    lists[direction.source], lists[direction.target], now_s
+                )
+                tasks.create_task(self.write(direction, changes))
+                self.report(direction, changes if has_read else None)
 
     async def remove_copies(self) -> None:
         """Remove the copies from the targets. This works even if the sources are down."""
-        for each in self.directions:
-            listed = await each.target.read(self._wanted)
-            changes = each.mirror.plan([], listed, asyncio.get_running_loop().time())
-            await self.write(each, changes, "as requested")
+        for direction in self.directions:
+            listed = await direction.target.read(self._wanted)
+            changes = direction.mirror.plan([], listed, asyncio.get_running_loop().time())
+            await self.write(direction, changes, "as requested")
 
     async def renew(self, direction: BridgeDirection) -> None:
         """Renew the copies in one registry."""
@@ -132,9 +134,9 @@ class Bridge:
             self._progress.problem(("read", side.title), text)
             return None
         self._progress.solved(("read", side.title), f"{side.title} answers again")
-        for each in self.directions:
-            if each.target is side:
-                each.mirror.on_listed(listed, asyncio.get_running_loop().time())
+        for direction in self.directions:
+            if direction.target is side:
+                direction.mirror.on_listed(listed, asyncio.get_running_loop().time())
         return listed
 
     async def write(
@@ -174,8 +176,10 @@ class Bridge:
         """Update the problems of held and rejected copies. Pass None if a side was not read."""
         source, target, mirror = direction
         if changes is not None:
-            wanted = {(target.title, each.copy.key) for each in changes}
-            for subject in [it for it in self.refused - wanted if it[0] == target.title]:
+            wanted = {(target.title, removal.copy.key) for removal in changes}
+            for subject in [
+                refusal for refusal in self.refused - wanted if refusal[0] == target.title
+            ]:
                 self.refused.remove(subject)
                 self._progress.solved(subject)
         if not mirror.held:

@@ -211,7 +211,7 @@ def _open(
         title, url, defaults, target.timeout_s, options.credentials_file, options.old_ca, *variables
     )
     servers = http.servers
-    name = options.name or min(each.authority for each in servers)
+    name = options.name or min(server.authority for server in servers)
     progress = BridgeProgress(as_json=target.json, with_time=not options.is_single)
     link = OldRegistryLink(http, f"{title.lower()}/{name}", f"{title} at {servers[0]}", progress)
     return link, credentials

@@ -73,10 +73,12 @@ class ItemCopier:
         return not self._retry_at
 
     async def _compare(self) -> None:
-        old = {(it.group, it.name): it for it in await self._source.read_items(self._wanted)}
+        old = {
+            (item.group, item.name): item for item in await self._source.read_items(self._wanted)
+        }
         ours: dict[tuple[str, str], ConfigItem] = {}
         for group in dict.fromkeys(group for group, _ in old):
-            ours |= {(group, each.name): each for each in await self._ours.items(group=group)}
+            ours |= {(group, item.name): item for item in await self._ours.items(group=group)}
         for group, name in [key for key in self._settled if key not in old]:
             del self._settled[group, name]
             self._progress.solved((group, name))

@@ -166,12 +166,12 @@ async def _run_once(
 ) -> int:
     with unwrapped():
         await (bridge.remove_copies() if options.remove_copies else bridge.step(must_read=True))
-        for each in () if options.dry_run else bridge.directions:
-            await bridge.renew(each)
+        for direction in () if options.dry_run else bridge.directions:
+            await bridge.renew(direction)
         for step, _ in others:
             await step()
     done = f"{counted(progress.changes, 'change')}{' to make' if options.dry_run else ''}"
-    if not options.dry_run and any(each.mirror.copies for each in bridge.directions):
+    if not options.dry_run and any(direction.mirror.copies for direction in bridge.directions):
         done += f"; the copies of instances expire in {options.ttl:g} s unless a bridge runs"
     problems = progress.problems
     progress.note(f"{counted(problems, 'problem')}, {done}" if problems else done)
@@ -183,8 +183,10 @@ async def _run_until_cancelled(
 ) -> None:
     with unwrapped():
         async with asyncio.TaskGroup() as tasks:
-            for each in bridge.directions:
-                tasks.create_task(bridge.keep_alive(each, min(options.ttl / 4, _RENEWAL_S_MAX)))
+            for direction in bridge.directions:
+                tasks.create_task(
+                    bridge.keep_alive(direction, min(options.ttl / 4, _RENEWAL_S_MAX))
+                )
             await bridge.step(is_first=True)
             progress.note(bridge.summary())
             for step, pause_s in others:

@@ -80,9 +80,9 @@ class LockComparison:
         self._unchecked.discard("")
         held = {
             # Each user of a semaphore holds the key FOLDER/SESSION.
-            unescaped(each.name).removesuffix(session if each.name.endswith(f"/{session}") else "")
-            for each in items
-            if (session := each.version.labels.get(SESSION))
+            unescaped(item.name).removesuffix(session if item.name.endswith(f"/{session}") else "")
+            for item in items
+            if (session := item.version.labels.get(SESSION))
         }
         self._unchecked &= held
         await for_each(sorted(held), self._compare)

@@ -125,9 +125,9 @@ class Mirror:
         if target is None:
             return []
         originals = _best_by_address(
-            each
-            for each in source or ()
-            if not (each.origin or (self._traits.needs_port and is_portless(each.instance)))
+            instance
+            for instance in source or ()
+            if not (instance.origin or (self._traits.needs_port and is_portless(instance.instance)))
         )
         occupied = self._occupied(target, originals)
         changes: list[CopyChange] = [
@@ -173,7 +173,9 @@ class Mirror:
     def _own_copies(
         self, target: Sequence[SideInstance], now_s: float
     ) -> dict[ServiceAddress, SideInstance]:
-        copies = {each.key: copy for each in target if (copy := own_copy(each, self.origin))}
+        copies = {
+            instance.key: copy for instance in target if (copy := own_copy(instance, self.origin))
+        }
         for key, (written, until_s) in list(self._written.items()):
             listed = copies.get(key)
             if now_s >= until_s or _digest(listed) == _digest(written):
@@ -189,16 +191,16 @@ class Mirror:
     ) -> set[ServiceAddress]:
         """Return the addresses that get no copy, because the target already has an instance."""
         if self._traits.one_per_address:
-            return {each.key for each in target if each.origin != self.origin}
+            return {instance.key for instance in target if instance.origin != self.origin}
         occupied = set()
-        for each in target:
+        for instance in target:
             # Copy a healthy original even if the target has an unhealthy registration at the same
             # address. Such a registration is a leftover: its instance has since moved to the source
             # registry, and Consul never removes the old entry.
-            living = originals.get(each.key) or self.copies.get(each.key)
-            is_leftover = not each.instance.healthy and living and living.instance.healthy
-            if not each.origin and not is_leftover:
-                occupied.add(each.key)
+            living = originals.get(instance.key) or self.copies.get(instance.key)
+            is_leftover = not instance.instance.healthy and living and living.instance.healthy
+            if not instance.origin and not is_leftover:
+                occupied.add(instance.key)
         return occupied
 
     def _removals(
@@ -209,7 +211,9 @@ class Mirror:
         if len(new) >= MASS_LOSS_MIN and 2 * len(new) > len(self.copies) - len(held):
             held |= dict.fromkeys(new, now_s + self._hold_s)
         self._held_until_s = held
-        moved = {(each.service, each.original_id) for each in target if not each.origin}
+        moved = {
+            (instance.service, instance.original_id) for instance in target if not instance.origin
+        }
         removals: list[CopyChange] = []
         for key in orphans:
             copy = self.copies[key]
@@ -227,9 +231,14 @@ def _best_by_address(originals: Iterable[SideInstance]) -> dict[ServiceAddress, 
     """
     ranked = sorted(
         originals,
-        key=lambda it: (it.key, it.instance.available, it.instance.healthy, it.instance.id),
+        key=lambda original: (
+            original.key,
+            original.instance.available,
+            original.instance.healthy,
+            original.instance.id,
+        ),
     )
-    return {each.key: each for each in ranked}
+    return {instance.key: instance for instance in ranked}
 
 
 def _digest(copy: SideInstance | None) -> str | None:

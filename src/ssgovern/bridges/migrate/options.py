@@ -95,8 +95,8 @@ def open_old(
         ) from None
     found = [
         _read_credentials(credentials_file),
-        *(each.credentials for each in servers),
-        *(os.environ.get(each, "").strip() for each in (CREDENTIALS_VARIABLE, *variables)),
+        *(server.credentials for server in servers),
+        *(os.environ.get(variable, "").strip() for variable in (CREDENTIALS_VARIABLE, *variables)),
     ]
     credentials = next(filter(None, found), "")
     if not credentials.isprintable():
@@ -104,7 +104,7 @@ def open_old(
     if credentials and ":" not in credentials and not variables:
         raise click.UsageError(f"the credentials for {title} must be USER:PASSWORD")
     tls = None
-    if any(each.is_tls for each in servers):
+    if any(server.is_tls for server in servers):
         try:
             tls = trusting_context(old_ca)
         except OSError as error:

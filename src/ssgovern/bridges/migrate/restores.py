@@ -25,13 +25,13 @@ class RestoreMemory:
         """Return a list that was just read, with the originals that a restore has lost."""
         now_s = asyncio.get_running_loop().time()
         last, self._last = self._last, listed
-        has_unclaimed = any(is_unclaimed(each.instance) for each in listed)
+        has_unclaimed = any(is_unclaimed(instance.instance) for instance in listed)
         if has_unclaimed and self._until_s is None:
             self._until_s = now_s + limits.RESTORE_GRACE_MS / 1000.0
             # A bridge must see that its own copies are lost, in order to write them again.
-            self._before = _by_service([each for each in last if not each.origin])
+            self._before = _by_service([instance for instance in last if not instance.origin])
             self._kept = {
-                service: KeptInstances(each.instance for each in some.values())
+                service: KeptInstances(instance.instance for instance in some.values())
                 for service, some in self._before.items()
             }
         if self._until_s is None or now_s >= self._until_s:
@@ -41,14 +41,14 @@ class RestoreMemory:
         merged = _by_service(listed)
         for service, kept in self._kept.items():
             some = merged.setdefault(service, {})
-            for each in kept.merge([it.instance for it in some.values()]):
-                if each.id not in some or some[each.id].instance is not each:
-                    some[each.id] = self._before[service][each.id]
-        return [each for some in merged.values() for each in some.values()]
+            for instance in kept.merge([side_instance.instance for side_instance in some.values()]):
+                if instance.id not in some or some[instance.id].instance is not instance:
+                    some[instance.id] = self._before[service][instance.id]
+        return [instance for some in merged.values() for instance in some.values()]
 
 
 def _by_service(listed: list[SideInstance]) -> _ByService:
     services: _ByService = {}
-    for each in listed:
-        services.setdefault(each.service, {})[each.instance.id] = each
+    for instance in listed:
+        services.setdefault(instance.service, {})[instance.instance.id] = instance
     return services

@@ -110,19 +110,19 @@ async def link(target: Target, /, others: dict[str, str], **given: Any) -> None:
             site: SiteLink(site, (await _open(stack, there), there), here, options)
             for site, there in targets.items()
         }
-        for site, each in links.items():
-            await each.start()
-            each.progress.note(f"reading {others[site]} into {target.server}; Ctrl-C stops")
+        for site, site_link in links.items():
+            await site_link.start()
+            site_link.progress.note(f"reading {others[site]} into {target.server}; Ctrl-C stops")
 
         async def run() -> None:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(Switchboard(links, SiteReader(*here), options).run())
-                for each in links.values():
-                    tasks.create_task(each.run())
+                for site_link in links.values():
+                    tasks.create_task(site_link.run())
 
         await until_stopped(run())
-        for each in links.values():
-            each.progress.note(
+        for site_link in links.values():
+            site_link.progress.note(
                 f"stopped; the copies expire in {options.ttl:g} s unless a link runs"
             )
 
@@ -160,12 +160,17 @@ async def list_sites(target: Target, /) -> int:
     async with connected(target) as registry:
         found = await status.linked_sites(registry)
     now_ms = RealRuntime().wall_ms()
-    reports = [(site.name, each) for site in found for each in site.links]
+    reports = [(site.name, report) for site in found for report in site.links]
     if target.json:
         print_json(
             [
-                {"site": site, "state": it.state(now_ms), "age_ms": it.age_ms(now_ms), **asdict(it)}
-                for site, it in reports
+                {
+                    "site": site,
+                    "state": report.state(now_ms),
+                    "age_ms": report.age_ms(now_ms),
+                    **asdict(report),
+                }
+                for site, report in reports
             ]
         )
     elif not reports:
@@ -176,16 +181,20 @@ async def list_sites(target: Target, /) -> int:
     else:
         rows = [
             [
-                *(site, it.link, it.state(now_ms), duration_text(it.age_ms(now_ms))),
-                *(str(it.copies), str(it.unreachable), it.serving),
+                *(site, report.link, report.state(now_ms), duration_text(report.age_ms(now_ms))),
+                *(str(report.copies), str(report.unreachable), report.serving),
             ]
-            for site, it in reports
+            for site, report in reports
         ]
         print_table(("SITE", "LINK", "STATE", "AGE", "COPIES", "UNREACHABLE", "ENABLED"), rows)
-        for site, each in reports:
-            for problem in each.problems.splitlines():
-                click.echo(visible(f"{site}, link {each.link}: {problem}"))
-    return EXIT_FAILED if any(it.age_ms(now_ms) > status.STALE_MS for it in found) else EXIT_OK
+        for site, report in reports:
+            for problem in report.problems.splitlines():
+                click.echo(visible(f"{site}, link {report.link}: {problem}"))
+    return (
+        EXIT_FAILED
+        if any(linked_site.age_ms(now_ms) > status.STALE_MS for linked_site in found)
+        else EXIT_OK
+    )
 
 
 @sites.command()
@@ -201,11 +210,13 @@ async def forget(target: Target, /, site: str) -> int:
         registry = await client.registry()
         reports = await registry.get(status.service_of(site), group=status.GROUP)
         here = ThisSite(client, target, site, ttl_s=_TTL_S[0], probe_s=0)
-        held = [each for each in await here.read(NameFilter()) if site_of(each.instance)]
+        held = [
+            instance for instance in await here.read(NameFilter()) if site_of(instance.instance)
+        ]
         if not held and not reports:
             raise NotFoundError(f"the site {site!r} is not linked; see `ss-govern sites list`")
         await for_each(held, here.remove)
-        for each in reports:
-            await remove_report(registry, site, each.id)
+        for instance in reports:
+            await remove_report(registry, site, instance.id)
     done = f"{counted(len(held), 'instance')} and {counted(len(reports), 'report')}"
     return print_done(target, f"removed {done} of {site}; a link that still runs restores them")

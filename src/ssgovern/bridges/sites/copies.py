@@ -45,12 +45,15 @@ def exported(listed: Iterable[SideInstance], site: str) -> list[SideInstance]:
     Failover owns a copy's `enabled`, so a disabled original is exported as stopping.
     """
     originals = []
-    for each in map(_as_original, (each for each in listed if not site_of(each.instance))):
-        old = each.instance
+    for instance in map(
+        _as_original,
+        (side_instance for side_instance in listed if not site_of(side_instance.instance)),
+    ):
+        old = instance.instance
         status = old.status if old.enabled else Status.STOPPING
         metadata = {**old.metadata, SITE: site}
         new = replace(old, status=status, enabled=True, metadata=metadata, checks=())
-        originals.append(replace(each, instance=new))
+        originals.append(replace(instance, instance=new))
     return originals
 
 
@@ -61,15 +64,15 @@ def for_mirror(listed: Iterable[SideInstance], site: str, probe_ms: int) -> list
     copy whose probe has another interval than `probe_ms` loses its digest, and is written again.
     """
     found = []
-    for each in listed:
-        if not site_of(each.instance):
-            found.append(_as_original(each))
-        elif copy := own_copy(each, origin_of(site)):
+    for instance in listed:
+        if not site_of(instance.instance):
+            found.append(_as_original(instance))
+        elif copy := own_copy(instance, origin_of(site)):
             old = copy.instance
             is_probed_right = sum(check.interval_ms for check in old.checks) == probe_ms
             metadata = old.metadata if is_probed_right else {**old.metadata, DIGEST: ""}
             new = replace(old, enabled=True, healthy=True, metadata=metadata)
-            found.append(replace(each, instance=new))
+            found.append(replace(instance, instance=new))
     return found
 
 

@@ -14,7 +14,7 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     for registry in visit.namespaces:
         for site in await linked_sites(registry):
             name = f"the link to the site {site.name} in {registry.namespace}"
-            problems = "; ".join(each.problems for each in site.links if each.problems)
+            problems = "; ".join(link.problems for link in site.links if link.problems)
             see = f"see `ss-govern sites list -n {registry.namespace}`"
             if (age_ms := site.age_ms(visit.now_ms)) > STALE_MS:
                 problem = f"{name} has copied nothing for {span(age_ms)}"

@@ -50,12 +50,12 @@ class Failover:
         copies: dict[str, dict[str, list[SideInstance]]] = {
             site: defaultdict(list) for site in self._sites
         }
-        for each in listed:
-            site = site_of(each.instance)
+        for instance in listed:
+            site = site_of(instance.instance)
             if site in copies:
-                copies[site][each.service].append(each)
-            elif not site and each.instance.available and not _is_in_lane(each):
-                usable[each.service] += 1
+                copies[site][instance.service].append(instance)
+            elif not site and instance.instance.available and not _is_in_lane(instance):
+                usable[instance.service] += 1
 
         switches: list[SwitchCopies] = []
         before, self._spare_since_s = self._spare_since_s, {}
@@ -68,9 +68,11 @@ class Failover:
                     self._spare_since_s[service, site] = since_s
                     if now_s - since_s < self._failback_s:
                         continue
-                if wrong := [each for each in found if each.instance.enabled != is_needed]:
+                if wrong := [
+                    instance for instance in found if instance.instance.enabled != is_needed
+                ]:
                     switches.append(SwitchCopies(service, site, is_needed, wrong))
-        return sorted(switches, key=lambda each: not each.enabled)
+        return sorted(switches, key=lambda switch: not switch.enabled)
 
     def on_unreadable(self) -> None:
         """Restart the timers, because the local instances may have failed unseen."""

@@ -49,8 +49,8 @@ def _stamp_of(item: ConfigItem) -> tuple[int, int]:
 
 def merged_mapping(ours: bytes, theirs: bytes) -> bytes:
     """Return our comma-separated names, followed by those that only the other list has."""
-    names = dict.fromkeys(filter(None, (each.strip() for each in ours.split(b","))))
-    missing = dict.fromkeys(filter(None, (each.strip() for each in theirs.split(b","))))
+    names = dict.fromkeys(filter(None, (part.strip() for part in ours.split(b","))))
+    missing = dict.fromkeys(filter(None, (part.strip() for part in theirs.split(b","))))
     return ours if missing.keys() <= names.keys() else b",".join(names | missing)
 
 
@@ -86,7 +86,7 @@ class SiteItems:
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
         """Return the items to copy. Mappings are merged here instead of being returned."""
         selected = await self._select(self._theirs, wanted)
-        listed = {key: each for key, each in selected.items() if _is_exported(each)}
+        listed = {key: item for key, item in selected.items() if _is_exported(item)}
         is_review = self._steps % _REVIEW_STEPS == 0
         self._steps += 1
         if is_review:
@@ -104,21 +104,21 @@ class SiteItems:
             if key not in self._read or self._read[key][0] != stamp:
                 await self._fetch(*key, stamp)
 
-        self._read = {key: each for key, each in self._read.items() if key in listed}
+        self._read = {key: cached for key, cached in self._read.items() if key in listed}
         await for_each(listed, read_one)
         found = [item for _, item in self._read.values()]
-        await for_each([each for each in found if each.group == MAPPING_GROUP], self._merge)
-        return [each for each in found if each.group != MAPPING_GROUP]
+        await for_each([item for item in found if item.group == MAPPING_GROUP], self._merge)
+        return [item for item in found if item.group != MAPPING_GROUP]
 
     async def _select(
         self, site: Configuration, wanted: NameFilter
     ) -> dict[tuple[str, str], ConfigItem]:
         return {
-            (group, each.name): each
+            (group, item.name): item
             for group in ([self._group] if self._group else await site.groups())
-            for each in await site.items(group=group)
+            for item in await site.items(group=group)
             # Each site's admins name its namespaces, and a link is no admin.
-            if group != NAMESPACES_GROUP and selects(wanted, group, each.name)
+            if group != NAMESPACES_GROUP and selects(wanted, group, item.name)
         }
 
     def _report_unmatched(self, wanted: NameFilter, theirs: Collection[tuple[str, str]]) -> None:
@@ -138,8 +138,8 @@ class SiteItems:
     ) -> None:
         names = first_names(
             "/".join(key)
-            for key, each in ours.items()
-            if each.version.labels.get(HOME) == self._site and key not in theirs
+            for key, item in ours.items()
+            if item.version.labels.get(HOME) == self._site and key not in theirs
         )
         if names:
             self._progress.problem(
@@ -153,10 +153,10 @@ class SiteItems:
     def _review_mappings(self, ours: Mapping[tuple[str, str], ConfigItem]) -> None:
         """Merge again what has changed here: a restore can lose the other site's names."""
         stamps = {
-            name: _stamp_of(it) for (group, name), it in ours.items() if group == MAPPING_GROUP
+            name: _stamp_of(item) for (group, name), item in ours.items() if group == MAPPING_GROUP
         }
         same = {name for name, _ in stamps.items() & self._our_mappings.items()}
-        self._merged = {name: each for name, each in self._merged.items() if name in same}
+        self._merged = {name: item for name, item in self._merged.items() if name in same}
         self._our_mappings = stamps
 
     def _forget_denial(self, key: tuple[str, str]) -> None:

@@ -90,11 +90,11 @@ class SiteLink:
     async def start(self) -> None:
         """Store the first report, so that a token without the rights for it fails at once."""
         registry = await self._here[0].registry()
-        for each in await self._reports(registry):
-            if each.link == self._report.link:
+        for report in await self._reports(registry):
+            if report.link == self._report.link:
                 # A restart must not make old copies look new.
-                self._report = replace(self._report, started_ms=each.started_ms)
-                self._in_step_ms = dict.fromkeys(self._in_step_ms, each.in_step_ms)
+                self._report = replace(self._report, started_ms=report.started_ms)
+                self._in_step_ms = dict.fromkeys(self._in_step_ms, report.in_step_ms)
         await self._store_report(registry)
 
     async def run(self) -> None:
@@ -106,7 +106,9 @@ class SiteLink:
             tasks.create_task(repeat(self._copy_instances, options.interval))
             tasks.create_task(repeat(self._send_report, _REPORT_INTERVALS * options.interval))
             if options.items:
-                theirs, ours = [(await it.registry()) for it, _ in (self._there, self._here)]
+                theirs, ours = [
+                    (await client.registry()) for client, _ in (self._there, self._here)
+                ]
                 items = SiteItems(
                     self._site,
                     theirs.configuration,
@@ -127,10 +129,16 @@ class SiteLink:
             self._has_copied = True
             self.progress.note(self._bridge.summary())
         self._in_step_ms["instances"] = began_ms
-        own = (each for each in self.target.listed if not site_of(each.instance))
-        equal = [it for it in own if it.instance.available and it.key in self._source.addresses]
+        own = (instance for instance in self.target.listed if not site_of(instance.instance))
+        equal = [
+            instance
+            for instance in own
+            if instance.instance.available and instance.key in self._source.addresses
+        ]
         if equal:
-            names = status.first_names(f"{each.service} {each.instance.address}" for each in equal)
+            names = status.first_names(
+                f"{instance.service} {instance.instance.address}" for instance in equal
+            )
             text = f"both sites have {names}, so no copy is made; addresses must be unique"
             self.progress.problem("equal", text)
         else:
@@ -147,9 +155,9 @@ class SiteLink:
             await self._store_report(registry)
             now_ms = self._wall_ms()
             if min(self._in_step_ms.values()) > now_ms - status.STALE_MS:
-                for each in await self._reports(registry):
-                    if now_ms - each.reported_ms > _FORGET_MS:
-                        await remove_report(registry, self._site, each.link)
+                for report in await self._reports(registry):
+                    if now_ms - report.reported_ms > _FORGET_MS:
+                        await remove_report(registry, self._site, report.link)
         except SsGovernError as error:
             self.progress.problem("report", f"cannot store the link's report: {error}")
         else:
@@ -160,16 +168,20 @@ class SiteLink:
         return status.site_from(self._site, found).links
 
     async def _store_report(self, registry: Registry) -> None:
-        held = [each for each in self.target.listed if site_of(each.instance) == self._site]
+        held = [
+            instance for instance in self.target.listed if site_of(instance.instance) == self._site
+        ]
         problems = self.progress.unresolved()[-_PROBLEMS_MAX:]
         report = replace(
             self._report,
             reported_ms=self._wall_ms(),
             in_step_ms=min(self._in_step_ms.values()),
             copies=len(held),
-            unreachable=sum(not each.instance.healthy for each in held),
-            serving=status.first_names(each.service for each in held if each.instance.enabled),
-            problems="\n".join(each[:_PROBLEM_CHARS_MAX] for each in problems),
+            unreachable=sum(not instance.instance.healthy for instance in held),
+            serving=status.first_names(
+                instance.service for instance in held if instance.instance.enabled
+            ),
+            problems="\n".join(problem[:_PROBLEM_CHARS_MAX] for problem in problems),
         )
         # Without a lease or a session, the report stays healthy after the link has ended.
         key = ServiceKey(registry.namespace, status.GROUP, status.service_of(self._site))
@@ -206,10 +218,13 @@ class Switchboard:
             self._failover.on_unreadable()
             return
         await self._read_lanes()
-        listed = [replace(each, instance=self._lanes.labelled(each.instance)) for each in listed]
+        listed = [
+            replace(instance, instance=self._lanes.labelled(instance.instance))
+            for instance in listed
+        ]
         switches = self._failover.plan(listed, asyncio.get_running_loop().time())
         await for_each(switches, self._apply)
-        for site in self._links.keys() - {each.site for each in switches}:
+        for site in self._links.keys() - {switch.site for switch in switches}:
             self._links[site].progress.solved("switch")
 
     async def _read_lanes(self) -> None:

@@ -62,12 +62,14 @@ class SiteReader:
 
         registry = await self.registry()
         services = [
-            each
-            for each in await registry.services(group=self._target.group)
-            if each.group != status.GROUP and selects(wanted, each.group, each.service)
+            service
+            for service in await registry.services(group=self._target.group)
+            if service.group != status.GROUP and selects(wanted, service.group, service.service)
         ]
         self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
-        return self._memory.merge([each for found in self._unchanged.values() for each in found])
+        return self._memory.merge(
+            [instance for found in self._unchanged.values() for instance in found]
+        )
 
     async def _get(self, key: ServiceKey) -> list[SideInstance]:
         # The SDK's `get` drops the documents of other protocols.
@@ -82,10 +84,12 @@ class SiteReader:
         return [
             SideInstance(
                 copies.qualified(key.group, key.service),
-                instance_from_wire(each),
-                (each.foreign.protocol, each.foreign.document) if each.foreign.protocol else None,
+                instance_from_wire(instance),
+                (instance.foreign.protocol, instance.foreign.document)
+                if instance.foreign.protocol
+                else None,
             )
-            for each in response.instances
+            for instance in response.instances
         ]
 
 
@@ -112,7 +116,9 @@ class OtherSite:
             ) from error
         if listed != self._listed:
             self._listed, self._exported = listed, copies.exported(listed, self.title)
-            self.addresses = {each.key for each in self._exported if each.instance.available}
+            self.addresses = {
+                instance.key for instance in self._exported if instance.instance.available
+            }
         return self._exported
 
 
@@ -140,7 +146,7 @@ class ThisSite(OurSide):
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return this site's instances and the copies of the other site."""
         if (listed := await self._reader.read(wanted)) != self.listed:
-            probe_ms = sum(each.interval_ms for each in self._checks)
+            probe_ms = sum(check.interval_ms for check in self._checks)
             self.listed, self._for_mirror = listed, copies.for_mirror(listed, self._site, probe_ms)
         return self._for_mirror
 

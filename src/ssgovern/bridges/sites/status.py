@@ -59,10 +59,10 @@ class LinkReport:
     def from_instance(cls, instance: Instance) -> LinkReport:
         """Read a report. Operators can edit instances, so a malformed number counts as 0."""
         values: dict[str, Any] = {}
-        for each in fields(cls)[1:]:
-            text = instance.metadata.get(each.name, "")
+        for field in fields(cls)[1:]:
+            text = instance.metadata.get(field.name, "")
             is_number = text.isdecimal() and len(text) < 15
-            values[each.name] = text if each.default == "" else int(text) if is_number else 0
+            values[field.name] = text if field.default == "" else int(text) if is_number else 0
         return cls(instance.id, **values)
 
 
@@ -74,10 +74,10 @@ class LinkedSite(NamedTuple):
 
     def age_ms(self, now_ms: int) -> int:
         """Return the age of the site's copies: one working link keeps them current."""
-        if ages := [each.age_ms(now_ms) for each in self.links if each.in_step_ms]:
+        if ages := [link.age_ms(now_ms) for link in self.links if link.in_step_ms]:
             return min(ages)
         # A link that keeps restarting under new names must not keep the age low.
-        return max(each.age_ms(now_ms) for each in self.links)
+        return max(link.age_ms(now_ms) for link in self.links)
 
 
 def first_names(names: Iterable[str]) -> str:
@@ -94,19 +94,21 @@ def service_of(site: str) -> str:
 
 def site_from(site: str, instances: Iterable[Instance]) -> LinkedSite:
     """Return a site with the reports that some instances hold."""
-    return LinkedSite(site, [LinkReport.from_instance(each) for each in instances])
+    return LinkedSite(site, [LinkReport.from_instance(instance) for instance in instances])
 
 
 async def linked_sites(registry: Registry) -> list[LinkedSite]:
     """Return the sites that are linked to the client's namespace, by name."""
     found = [
-        site_from(each.service.removeprefix(_PREFIX), await registry.get(each.service, group=GROUP))
-        for each in await registry.services(_PREFIX, group=GROUP)
+        site_from(
+            service.service.removeprefix(_PREFIX), await registry.get(service.service, group=GROUP)
+        )
+        for service in await registry.services(_PREFIX, group=GROUP)
     ]
-    return sorted((each for each in found if each.links), key=lambda each: each.name)
+    return sorted((site for site in found if site.links), key=lambda site: site.name)
 
 
 async def link_ages_s(registry: Registry, now_ms: int) -> dict[str, float]:
     """Return the age of each linked site's copies, by the service under which its alarms fire."""
     sites = await linked_sites(registry)
-    return {service_of(each.name): each.age_ms(now_ms) / 1000 for each in sites}
+    return {service_of(site.name): site.age_ms(now_ms) / 1000 for site in sites}

@@ -86,7 +86,7 @@ class NameLookups:
             return []
         finally:
             answer.cancel()
-        return list(dict.fromkeys(str(each[4][0]) for each in found))
+        return list(dict.fromkeys(str(address_info[4][0]) for address_info in found))
 
     def close(self) -> None:
         """Shut down the thread pool without waiting for it."""

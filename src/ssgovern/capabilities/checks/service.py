@@ -192,7 +192,7 @@ class CheckService:
         state = self._registry.state_of(key)
         entry = state.checked.get((key, instance_id))
         checks = () if entry is None else model_pb2.Instance.FromString(entry.encoded).checks
-        check = next((each for each in checks if each.id == check_id), None)
+        check = next((candidate for candidate in checks if candidate.id == check_id), None)
         if entry is None or check is None:
             raise NotFoundError(
                 f"no instance {instance_id!r} with a check {check_id[:100]!r} in service "

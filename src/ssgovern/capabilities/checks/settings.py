@@ -15,8 +15,8 @@ _NAME = re.compile(r"(\*\.)?([a-z0-9_-]+\.)*[a-z][a-z0-9_-]*\.?")
 
 def _targets(text: str) -> str:
     """Check networks and host names, and join them by commas."""
-    found = (each.strip().lower() for each in text.split(",") if each.strip())
-    return ",".join(each if _NAME.fullmatch(each) else str(ip_network(each)) for each in found)
+    found = (part.strip().lower() for part in text.split(",") if part.strip())
+    return ",".join(host if _NAME.fullmatch(host) else str(ip_network(host)) for host in found)
 
 
 class ChecksSettings(Section):

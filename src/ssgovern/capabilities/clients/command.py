@@ -59,7 +59,7 @@ async def clients(target: Target, text: str, weak: bool, limit: int) -> int:
     gaps = [f"Node {node} did not answer: {why}" for node, why in listing.failed]
     gaps += [TEXTS["clients_incomplete"].of("en").format(protocol=e) for e in listing.incomplete]
     if target.json:
-        print_json({"clients": [each._asdict() for each in groups], "gaps": gaps})
+        print_json({"clients": [group._asdict() for group in groups], "gaps": gaps})
     elif groups:
         print_table(_COLUMNS, map(_row, groups[:limit]))
         if len(groups) > limit:
@@ -73,7 +73,7 @@ async def clients(target: Target, text: str, weak: bool, limit: int) -> int:
 
 def _row(group: ClientGroup) -> tuple[str | Cell, ...]:
     first, *more = group.addresses
-    todo = ", ".join(TEXTS[f"clients_{each}"].of("en") for each in group.weaknesses)
+    todo = ", ".join(TEXTS[f"clients_{weakness}"].of("en") for weakness in group.weaknesses)
     return (
         group.protocol,
         Cell(group.application or "-", "strong"),
@@ -96,10 +96,10 @@ async def uses(target: Target, text: str) -> int:
         found = await UseSearch(await cluster.session(), target.timeout_s).by_text(text)
     finally:
         await cluster.close()
-    gaps = [TEXTS["clients_failed"].of("en").format(node=each) for each in found.failed]
+    gaps = [TEXTS["clients_failed"].of("en").format(node=node_id) for node_id in found.failed]
     if found.more:
         gaps.append(TEXTS["uses_more"].of("en"))
-    rows = [row for each in found.programs for row in _use_rows(each)]
+    rows = [row for client_uses in found.programs for row in _use_rows(client_uses)]
     if target.json:
         print_json({"uses": rows, "gaps": gaps})
     elif rows:

@@ -67,7 +67,7 @@ class UseSearch:
         if others := sorted({address for _, address in named} - {text}):
             self._more |= len(others) > limits.USES_ASKED_MAX
             beside = await self._ask(pb.UsesRequest(addresses=others[: limits.USES_ASKED_MAX]))
-            clients += (each for each in beside.clients if not each.application)
+            clients += (uses for uses in beside.clients if not uses.application)
         programs = await self._merged(clients, found.instances)
         return self._found(
             [e for e in programs if e.address not in others or (e.application, e.address) in named]
@@ -91,7 +91,7 @@ class UseSearch:
         return self._found(await self._merged(found.clients, ()))
 
     def _found(self, programs: list[ProgramUses]) -> FoundUses:
-        programs.sort(key=lambda each: (not each.application, each.application, each.address))
+        programs.sort(key=lambda uses: (not uses.application, uses.application, uses.address))
         return FoundUses(programs, sorted(self._failed), self._more)
 
     async def _ask(self, wanted: pb.UsesRequest) -> pb.UsesResponse:
@@ -104,8 +104,8 @@ class UseSearch:
 
         answers, failed = await ask_each(session, ask, self._deadline)
         merged = pb.UsesResponse()
-        for each in answers.values():
-            merged.MergeFrom(each)
+        for response in answers.values():
+            merged.MergeFrom(response)
         self._failed.update(node for node, _ in failed)
         self._more |= merged.more
         return merged
@@ -113,7 +113,7 @@ class UseSearch:
     async def _merged(
         self, clients: Collection[pb.ClientUses], instances: Collection[pb.RegisteredUse]
     ) -> list[ProgramUses]:
-        unnamed = {each.address for each in clients if not each.application}
+        unnamed = {uses.address for uses in clients if not uses.application}
         names = dict.fromkeys(unnamed, "")
         if not self._failed:
             names = await names_at(self._session, unnamed, self._deadline)
@@ -122,11 +122,11 @@ class UseSearch:
         def program_of(application: str, address: str) -> ProgramUses:
             return programs.setdefault((application, address), ProgramUses(application, address))
 
-        for each in instances:
-            program_of(each.application, each.address).registers.add(key_from_wire(each.service))
-            is_only = names.get(each.address, each.application) == each.application
-            names[each.address] = each.application if is_only else ""
-        for client in sorted(clients, key=lambda each: not each.application):
+        for use in instances:
+            program_of(use.application, use.address).registers.add(key_from_wire(use.service))
+            is_only = names.get(use.address, use.application) == use.application
+            names[use.address] = use.application if is_only else ""
+        for client in sorted(clients, key=lambda uses: not uses.application):
             program = program_of(
                 client.application or names.get(client.address, ""), client.address
             )

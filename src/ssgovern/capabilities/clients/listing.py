@@ -54,7 +54,7 @@ class ClientGroup(NamedTuple):
     def matches(self, text: str) -> bool:
         """Whether one of the group's names or addresses contains a text, in any case."""
         names = (self.protocol, self.application, self.version, self.user, *self.addresses)
-        return any(text.casefold() in each.casefold() for each in (*names, *self.via))
+        return any(text.casefold() in name.casefold() for name in (*names, *self.via))
 
 
 class ClientListing(NamedTuple):
@@ -83,7 +83,7 @@ async def list_clients(cluster: ClusterClient, timeout_s: float) -> ClientListin
         return pages
 
     answers, failed = await ask_each(session, ask, deadline)
-    pages = [page for each in answers.values() for page in each]
+    pages = [page for node_pages in answers.values() for page in node_pages]
     incomplete = sorted({name for page in pages for name in page.incomplete})
     return ClientListing(grouped(e for page in pages for e in page.clients), failed, incomplete)
 
@@ -99,7 +99,7 @@ async def lost_connections(cluster: ClusterClient, timeout_s: float = 2.0) -> se
         known_live_nodes(session),
         lambda node: ask_node(session, node, kind, request, LostConnectionsResponse, deadline),
     )
-    return {id_ for each in split_errors(outcomes)[0].values() for id_ in each.ids}
+    return {id_ for response in split_errors(outcomes)[0].values() for id_ in response.ids}
 
 
 def grouped(clients: Iterable[PortClient]) -> list[ClientGroup]:
@@ -111,18 +111,18 @@ def grouped(clients: Iterable[PortClient]) -> list[ClientGroup]:
     named: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
     alike: set[tuple[object, ...]] = set()
     rows = list(clients)
-    for each in (each for each in rows if each.application):
-        named[each.protocol, each.stated_address].add(each.application)
-        alike.update((*_traits(each), each.address, e) for e in ("", each.stated_address))
+    for client in (port_client for port_client in rows if port_client.application):
+        named[client.protocol, client.stated_address].add(client.application)
+        alike.update((*_traits(client), client.address, e) for e in ("", client.stated_address))
     members: defaultdict[tuple[object, ...], list[PortClient]] = defaultdict(list)
-    for each in rows:
-        if not each.application:
-            names = named[each.protocol, each.stated_address]
-            if each.stated_address and len(names) == 1:
-                [each.application] = names
-            elif (*_traits(each), each.address, each.stated_address) in alike:
+    for client in rows:
+        if not client.application:
+            names = named[client.protocol, client.stated_address]
+            if client.stated_address and len(names) == 1:
+                [client.application] = names
+            elif (*_traits(client), client.address, client.stated_address) in alike:
                 continue
-        members[each.application, *_traits(each)].append(each)
+        members[client.application, *_traits(client)].append(client)
     return sorted(map(_group_of, members.values()), key=_urgency)
 
 
@@ -133,7 +133,9 @@ def _traits(client: PortClient) -> tuple[object, ...]:
 def _group_of(clients: list[PortClient]) -> ClientGroup:
     first = clients[0]
     # One node may have seen a password that another has not.
-    judged = [each.has_weak_password for each in clients if each.HasField("has_weak_password")]
+    judged = [
+        client.has_weak_password for client in clients if client.HasField("has_weak_password")
+    ]
     applies = not first.user, any(judged), bool(first.user) and not judged, not first.is_tls
     return ClientGroup(
         first.protocol,
@@ -142,11 +144,15 @@ def _group_of(clients: list[PortClient]) -> ClientGroup:
         first.user,
         first.is_tls,
         tuple(name for name, has_it in zip(WEAKNESSES, applies, strict=True) if has_it),
-        tuple(sorted({each.stated_address or each.address for each in clients})),
+        tuple(sorted({client.stated_address or client.address for client in clients})),
         tuple(sorted({e.address for e in clients if e.stated_address not in ("", e.address)})),
-        min(each.idle_ms for each in clients),
+        min(client.idle_ms for client in clients),
     )
 
 
 def _urgency(group: ClientGroup) -> tuple[object, ...]:
-    return [each not in group.weaknesses for each in WEAKNESSES], not group.application, group
+    return (
+        [weakness not in group.weaknesses for weakness in WEAKNESSES],
+        not group.application,
+        group,
+    )

@@ -91,14 +91,14 @@ def _list(call: NativeRequest[PortClientsRequest]) -> None:
 def _lost(call: NativeRequest[LostConnectionsRequest]) -> None:
     service: ClientsService = call.service
     if call.try_admit():
-        ids = (each for port in service.ports.values() for each in port.clients.lost())
+        ids = (client for port in service.ports.values() for client in port.clients.lost())
         call.reply(LostConnectionsResponse(ids=islice(ids, _LOST_MAX)))
 
 
 def _faults(call: NativeRequest[ClientFaultsRequest]) -> None:
     service: ClientsService = call.service
     if call.try_admit():
-        seen = (each for port in service.ports.values() for each in port.clients.faults())
+        seen = (fault for port in service.ports.values() for fault in port.clients.faults())
         faults = (ClientFault(kind=kind, client=client) for kind, client in seen)
         call.reply(ClientFaultsResponse(faults=faults))
 

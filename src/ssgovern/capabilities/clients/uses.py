@@ -48,7 +48,9 @@ def uses(
     text, addresses = request.text.casefold(), frozenset(request.addresses)
     wanted = frozenset(map(key_from_wire, request.topics))
     may_see = _rights(call, request.credential if call.is_node else "")
-    response = pb.UsesResponse(more=not all(each.clients.is_complete for each in ports.values()))
+    response = pb.UsesResponse(
+        more=not all(context.clients.is_complete for context in ports.values())
+    )
     room, listed = _RESPONSE_BYTES, set()
     hosts: dict[SessionId, set[str]] = {}
     for key, owner, instance in _instances(registry, request.text, may_see) if text else ():
@@ -89,9 +91,9 @@ def names(
     addresses, may_see = frozenset(call.request.addresses), _rights(call, "")
     sees_all = call.allows("read", ServiceKey("*", "*", "*"))
     recent: Iterator[_Client] = (
-        (name, each.application, each.stated_address or each.caller.address, tuple)
+        (name, client.application, client.stated_address or client.caller.address, tuple)
         for name, port in ports.items()
-        for each, idle_ms in port.clients.listed()
+        for client, idle_ms in port.clients.listed()
         if idle_ms < limits.PORT_READ_KEPT_MS
     )
     found: dict[str, str] = {}
@@ -130,8 +132,13 @@ def _clients(
                 [host] = registered
             yield "ss-govern", name.partition(" (")[0], host, _lazily(targets)
     for protocol, port in ports.items():
-        for each in port.clients.all_readers():
-            yield protocol, each.application, each.stated_address or each.address, each.topics
+        for reader in port.clients.all_readers():
+            yield (
+                protocol,
+                reader.application,
+                reader.stated_address or reader.address,
+                reader.topics,
+            )
 
 
 def _lazily(targets: Collection[Target]) -> Callable[[], Collection[ServiceKey]]:
@@ -153,9 +160,9 @@ def _instances(
     for shard in filter(registry.placement.holds, map(ShardId, range(SHARDS))):
         for key, service in registry.state_at(shard).services.items():
             is_named = wanted in key.service.casefold() and ":" not in key.service
-            for each in service.instances.values():
-                if (is_named or field in each.encoded) and may_see(key):
-                    instance = model_pb2.Instance.FromString(each.encoded)
+            for stored in service.instances.values():
+                if (is_named or field in stored.encoded) and may_see(key):
+                    instance = model_pb2.Instance.FromString(stored.encoded)
                     application = application_of(key.service, instance.metadata)
                     if is_named or text in (instance.host, application):
-                        yield key, each.session_id, instance
+                        yield key, stored.session_id, instance

@@ -59,10 +59,10 @@ def approval_of(state: access_pb2.AccessChanged, namespace: str) -> Approval:
     others = [
         role.name
         for role in state.roles
-        if role != own and any(_requires_approval(each, namespace) for each in role.grants)
+        if role != own and any(_requires_approval(grant, namespace) for grant in role.grants)
     ]
     is_on = own in state.roles
-    reviewers = [each.name for each in state.users if is_on and own.name in each.roles]
+    reviewers = [user.name for user in state.users if is_on and own.name in user.roles]
     return Approval(own.name, is_on, reviewers, others)
 
 
@@ -97,7 +97,7 @@ async def set_approval(
         await administration.set_role(role.name, [(namespace, "*", REVIEWER_ACTIONS)])
     for user in users:
         if (user.name in wanted) != (user.name in before.reviewers):
-            kept = [each for each in user.roles if each != role.name]
+            kept = [other_role for other_role in user.roles if other_role != role.name]
             roles = [*kept, role.name] if user.name in wanted else kept
             await administration.set_user(user.name, roles=roles)
     if not on:
@@ -116,9 +116,9 @@ def _check_on(
         raise InvalidArgumentError(SwitchProblem.NO_ACCESS_CONTROL(), field="approval")
     if "*" in role.grants[0].namespace:
         raise InvalidArgumentError(SwitchProblem.PATTERN(), field="id")
-    if any(each.name == role.name and each != role for each in state.roles):
+    if any(other.name == role.name and other != role for other in state.roles):
         raise InvalidArgumentError(SwitchProblem.OTHER_ROLE(role.name), field="approval")
-    if unfit := added - {each.name for each in state.users if may_review(each)}:
+    if unfit := added - {user.name for user in state.users if may_review(user)}:
         raise InvalidArgumentError(SwitchProblem.NO_REVIEWER(min(unfit)), field="reviewer")
 
 

@@ -53,7 +53,7 @@ class CachedItem:
     @property
     def has_trial(self) -> bool:
         """Whether only some clients use one of its versions."""
-        return any(each.audience is not None for each in self._versions())
+        return any(version.audience is not None for version in self._versions())
 
     def _versions(self) -> list[ConfigVersion]:
         versions: list[ConfigVersion] | None = self.rendered.get(ConfigVersion)
@@ -65,11 +65,11 @@ class CachedItem:
     def version_for(self, identity: AudienceIdentity) -> ConfigVersion | None:
         """Return the stored version that a client uses, or None if there is none."""
         present = None
-        for each in self._versions():
-            if each.audience is None:
-                present = each
-            elif is_in(each.audience, identity, self.key.service):
-                return each
+        for version in self._versions():
+            if version.audience is None:
+                present = version
+            elif is_in(version.audience, identity, self.key.service):
+                return version
         return present
 
 
@@ -81,7 +81,9 @@ class CachedItems:
         self._items: dict[ServiceKey, CachedItem] = {}
         self._derived: list[DerivedItems] = [
             derived_items(context)
-            for _, derived_items in with_component(Capability, lambda each: each.derived_items)
+            for _, derived_items in with_component(
+                Capability, lambda capability: capability.derived_items
+            )
         ]
 
     async def open(self, caller: Caller, key: ServiceKey) -> CachedItem:
@@ -95,7 +97,7 @@ class CachedItems:
                 topic.changed_at = self._context.item_cache.clock.tick()
                 topic.notify()
 
-            offers = (each.open(key, on_derived_change) for each in self._derived)
+            offers = (derived.open(key, on_derived_change) for derived in self._derived)
             item = self._items[key] = CachedItem(key, topic, next(filter(None, offers), None))
             topic.on_dropped.append(lambda: self._drop(key))
         return item
@@ -103,14 +105,14 @@ class CachedItems:
     def reader_of(self, key: ServiceKey) -> str | None:
         """Return the application that reads a derived item, as `ItemsWithReaders` does."""
         names = (e.reader_of(key) for e in self._derived if isinstance(e, ItemsWithReaders))
-        return next((each for each in names if each is not None), None)
+        return next((name for name in names if name is not None), None)
 
     def open_listing(
         self, namespace: str, group: str, on_change: Callable[[], None]
     ) -> DerivedListing | None:
         """Follow a group's derived items, as `ListedItems` does. This checks no rights."""
-        listed = (each for each in self._derived if isinstance(each, ListedItems))
-        offers = (each.open_listing(namespace, group, on_change) for each in listed)
+        listed = (derived for derived in self._derived if isinstance(derived, ListedItems))
+        offers = (source.open_listing(namespace, group, on_change) for source in listed)
         return next(filter(None, offers), None)
 
     async def stored(self, item: CachedItem, identity: AudienceIdentity) -> ConfigVersion | None:

@@ -49,7 +49,10 @@ def find_items(
     shards = mask_from_wire(request.shards) or ALL_SHARDS
     check_holds(registry.placement, shards)
     size = min(request.page_size or limits.LIST_PAGE_MAX, limits.LIST_PAGE_MAX)
-    namespace, parts = request.namespace, [each for each in request.name.lower().split("*") if each]
+    namespace, parts = (
+        request.namespace,
+        [piece for piece in request.name.lower().split("*") if piece],
+    )
     first = topic_of(CONFIG, ServiceKey(namespace, request.group, ""))
     after = topic_of(CONFIG, key_from_wire(request.after))
     start = max(first, after._replace(service=f"{after.service}\0"))
@@ -134,7 +137,7 @@ def count_items(
         is_own = key.namespace == SYSTEM_NAMESPACE or key.group == _OF_NAMES
         return not is_own and (reach is None or reach.matches(key))
 
-    for shard in (ShardId(each) for each in range(SHARDS) if shards >> each & 1):
+    for shard in (ShardId(index) for index in range(SHARDS) if shards >> index & 1):
         counted |= 1 << shard
         if (part := _part(registry, shard)) is None:
             continue
@@ -144,8 +147,8 @@ def count_items(
             if PRESENT in item.documents and is_visible(key)
         )
         for key, proposals in part.proposals:
-            for each in proposals if is_visible(key) else ():
-                line = reads.described(part, each)
+            for proposal in proposals if is_visible(key) else ():
+                line = reads.described(part, proposal)
                 clear_content(line.version)
                 response.proposals.append(line)
                 filled_bytes += line.ByteSize()

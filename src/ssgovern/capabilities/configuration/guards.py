@@ -34,5 +34,5 @@ def admit_decision(actor: Actor, key: ServiceKey, *, approve: bool, is_own: bool
     """Begin a decision. An author who may still read the item can withdraw its proposal."""
     if approve or not is_own:
         return (APPROVE if approve else REFUSE).admit(actor, key)
-    held = (each for each in (REFUSE.right, "config-read") if actor.allows(each, key))
+    held = (right for right in (REFUSE.right, "config-read") if actor.allows(right, key))
     return REFUSE.admit(actor, key, right=next(held, REFUSE.other_right))

@@ -36,22 +36,31 @@ class Inbox(NamedTuple):
 
     def due(self, now_ms: float) -> int:
         """Return how many proposals need the person's attention."""
-        newest = {(each.namespace, each.group, each.name): each for each in reversed(self.own)}
+        newest = {
+            (proposal.namespace, proposal.group, proposal.name): proposal
+            for proposal in reversed(self.own)
+        }
         return len(self.to_review) + sum(
-            each.state == "outdated"
-            or (each.state == "refused" and now_ms - each.state_at_ms < _NEWS_MS)
-            for each in newest.values()
+            proposal.state == "outdated"
+            or (proposal.state == "refused" and now_ms - proposal.state_at_ms < _NEWS_MS)
+            for proposal in newest.values()
         )
 
 
 def inbox_of(proposals: Iterable[ConfigProposal]) -> Inbox:
     """Sort the result of `Configuration.all_proposals`."""
     inbox = Inbox([], [], [])
-    for each in sorted(proposals, key=lambda it: (it.version.published_at_ms, it.number)):
-        if each.is_own:
-            inbox.own.insert(0, each)
-        elif each.may_approve and each.state == "open":
-            inbox.to_review.append(each)
+    for proposal in sorted(
+        proposals,
+        key=lambda config_proposal: (
+            config_proposal.version.published_at_ms,
+            config_proposal.number,
+        ),
+    ):
+        if proposal.is_own:
+            inbox.own.insert(0, proposal)
+        elif proposal.may_approve and proposal.state == "open":
+            inbox.to_review.append(proposal)
         else:
-            inbox.others.append(each)
+            inbox.others.append(proposal)
     return inbox

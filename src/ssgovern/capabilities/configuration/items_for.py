@@ -215,11 +215,11 @@ class ItemsFor:
         )
         self.check_read(key)
         response = await self._ask(key, "read", request, pb.ReadConfigResponse)
-        for each in response.versions:
-            if each.secret and reveal and not (each.deleted or before):
-                self._reveal(key, each)
-            elif each.secret:
-                each.CopyFrom(without_content(each))
+        for version in response.versions:
+            if version.secret and reveal and not (version.deleted or before):
+                self._reveal(key, version)
+            elif version.secret:
+                version.CopyFrom(without_content(version))
         return response
 
     def _reveal(self, key: ServiceKey, version: pb.ConfigVersion) -> None:
@@ -262,11 +262,13 @@ class ItemsFor:
         found: dict[tuple[ServiceKey, int], pb.ConfigProposal] = {}
         while True:
             pages = await self.pages("proposals", request, pb.ConfigProposalsResponse)
-            for each in (each for page in pages for each in page.proposals):
-                found[key_from_wire(each.item), each.version.proposal] = each
+            for proposal in (
+                config_proposal for page in pages for config_proposal in page.proposals
+            ):
+                found[key_from_wire(proposal.item), proposal.version.proposal] = proposal
             # A token is the shard at which a primary has stopped. The others repeat some lines.
             if not (tokens := [page.next_page_token for page in pages if page.next_page_token]):
-                return [found[each] for each in sorted(found)]
+                return [found[key] for key in sorted(found)]
             request.page_token = min(tokens, key=int)
 
     async def proposal(
@@ -435,17 +437,19 @@ class ItemsFor:
     async def release(self, key: ServiceKey, wanted: Mapping[str, ToRelease]) -> ConfigRelease:
         """Publish items atomically, as the release `key`. This seals the versions in `wanted`."""
         with guards.RELEASE.admit(self._actor, key) as permit:
-            for name, each in wanted.items():
+            for name, released in wanted.items():
                 item = key._replace(service=name)
-                self.check(READ if each.is_condition else guards.RELEASE, item)
+                self.check(READ if released.is_condition else guards.RELEASE, item)
                 self._check_naming(item)
-                each.version.credential = self._credential
-                await self._maybe_seal(item, each.version, None)
+                released.version.credential = self._credential
+                await self._maybe_seal(item, released.version, None)
             raw = await self._raw(key.namespace)
             made = await raw.release_versions(
                 key.service, wanted, group=key.group, author=self._actor.name, accept=self.accepted
             )
-            members = ((it.item, str(it.before), str(it.version)) for it in made.members)
+            members = (
+                (member.item, str(member.before), str(member.version)) for member in made.members
+            )
             permit.changes = [*acceptance_changes(self.accepted), *members]
         return made
 
@@ -486,7 +490,9 @@ class ItemsFor:
     async def _keep_from_nacos(self, key: ServiceKey, version: pb.ConfigVersion) -> None:
         """Raise if an item is a secret that did not come from Nacos. If it did, keep its label."""
         versions = (await self.reading_with(PUBLISH).latest(key, CONFIG_VERSIONS_PAGE_MAX)).versions
-        last = next((each for each in versions if not each.deleted), None)
+        last = next(
+            (config_version for config_version in versions if not config_version.deleted), None
+        )
         if last is None or not last.secret:
             return
         if FROM_NACOS_LABEL not in last.labels:
@@ -509,7 +515,7 @@ class ItemsFor:
     def _on_changed(
         self, permit: Permit, key: ServiceKey, response: pb.PublishConfigResponse
     ) -> pb.PublishConfigResponse:
-        permit.changes = [(each.name, each.before, each.after) for each in response.changes]
+        permit.changes = [(field.name, field.before, field.after) for field in response.changes]
         self.namespaces.on_published(key)
         if self._on_written is not None and response.version.version and not response.unchanged:
             self._on_written(key, response.revision)

@@ -150,7 +150,9 @@ class Items(Part):
             # prepared release. Publishing a version to everyone ends the trial and the prepared
             # release, so remove those two documents. A deletion also removes the document of the
             # present version.
-            for ended in [each for each in documents if each != PRESENT or pushed is None]:
+            for ended in [
+                document for document in documents if document != PRESENT or pushed is None
+            ]:
                 item.forget_superseded(ended)
                 self.note(item, revision, ended, None)
                 del documents[ended]
@@ -270,8 +272,8 @@ class Items(Part):
         # Record the item's newest version. The approval fails if the item has changed by then, so
         # that an approval covers exactly the diff that was reviewed.
         entry.if_version = 0 if item is None else item.newest
-        for each in list(self.proposals.of(key)):
-            existing = each.published
+        for proposal in list(self.proposals.of(key)):
+            existing = proposal.published
             if existing.person != entry.person:
                 continue
             has_same_base = (existing.if_version, existing.compared_with) == (
@@ -281,12 +283,12 @@ class Items(Part):
             if has_same_base and is_same_proposal(version, existing.version):
                 # The same proposal is already pending (perhaps this is a retry), so return it.
                 encoded = encode(without_content(existing.version))
-                return Outcome(encoded=encoded, instance_revision=each.number)
+                return Outcome(encoded=encoded, instance_revision=proposal.number)
             # A person's new proposal replaces their earlier one.
             replaced = Status(
                 state=Status.WITHDRAWN, by=version.author, at_ms=time_ms, replaced_by=revision
             )
-            self._close(key, each, replaced, kept)
+            self._close(key, proposal, replaced, kept)
         try:
             self.proposals.check_room(key)
         except LimitExceededError as error:
@@ -315,7 +317,7 @@ class Items(Part):
     def all_proposals(self) -> Iterator[tuple[ServiceKey, StoredProposal]]:
         """Yield the pending proposals and then the closed ones, each with its item."""
         for key, proposals in chain(self.proposals, self.closed_proposals):
-            yield from ((key, each) for each in proposals)
+            yield from ((key, proposal) for proposal in proposals)
 
     def mark_prepared(self, key: ServiceKey, revision: int, marker: bytes | None) -> None:
         """Set or clear the marker that an item is prepared for a release.
@@ -422,14 +424,14 @@ class Items(Part):
                 )
             )
         response = pb.PurgeConfigResponse(proposals=len(closed))
-        for each in closed:
-            self.closed_proposals.remove(key, each.number)
+        for proposal in closed:
+            self.closed_proposals.remove(key, proposal.number)
         if item is not None:
             response.versions, response.oldest = item.purge(purged.before or in_use), item.oldest
             # An outdated proposal cannot be approved, and may repeat what was purged.
-            for each in list(self.proposals.of(key)):
-                if each.published.if_version != item.newest:
-                    self.proposals.remove(key, each.number)
+            for proposal in list(self.proposals.of(key)):
+                if proposal.published.if_version != item.newest:
+                    self.proposals.remove(key, proposal.number)
                     response.proposals += 1
         return Outcome(encoded=encode(response))
 
@@ -437,9 +439,9 @@ class Items(Part):
 
     def freeze(self) -> FrozenItems:
         items = tuple(
-            (each.key, tuple(each.stored), each.oldest, each.revision)
-            for each in self.topics.values()
-            if each.stored
+            (item.key, tuple(item.stored), item.oldest, item.revision)
+            for item in self.topics.values()
+            if item.stored
         )
         return FrozenItems(
             items, self.proposals.freeze(), self.closed_proposals.freeze(), self.preparing.freeze()
@@ -469,9 +471,15 @@ class Items(Part):
         for item in self.topics.values():
             if not item.stored:
                 continue
-            kept = [pb.ConfigVersion.FromString(each) for each in item.versions]
-            assert [each.version for each in kept] == list(range(item.oldest, item.last + 1)), item
-            assert item.key_ids == {each.version: each.key_id for each in kept if each.key_id}, item
+            kept = [pb.ConfigVersion.FromString(encoded) for encoded in item.versions]
+            assert [config_version.version for config_version in kept] == list(
+                range(item.oldest, item.last + 1)
+            ), item
+            assert item.key_ids == {
+                config_version.version: config_version.key_id
+                for config_version in kept
+                if config_version.key_id
+            }, item
             version = kept[-1]
             assert version.deleted == (not item.documents.keys() - {PREPARED}), item
             assert version.revision <= item.revision, item
@@ -501,11 +509,15 @@ class FrozenItems(NamedTuple):
                 filled_bytes += len(version)
             yield encode(piece)
         for key, proposals in self.proposals:
-            for each in proposals:
-                yield encode(pb.SnapshotConfigItem(item=_name_of(key), proposals=[each.encoded]))
+            for proposal in proposals:
+                yield encode(
+                    pb.SnapshotConfigItem(item=_name_of(key), proposals=[proposal.encoded])
+                )
         for key, proposals in self.closed_proposals:
-            for each in proposals:
-                piece = pb.SnapshotConfigItem(item=_name_of(key), closed_proposals=[each.encoded])
+            for proposal in proposals:
+                piece = pb.SnapshotConfigItem(
+                    item=_name_of(key), closed_proposals=[proposal.encoded]
+                )
                 yield encode(piece)
         yield from self.releases.pieces()
 

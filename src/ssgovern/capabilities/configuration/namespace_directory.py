@@ -87,18 +87,18 @@ class NamespaceDirectory:
         home = self.names.home
         items = (await cluster.registry(home)).configuration
         records = {}
-        for each in await items.items(group=NAMESPACES_GROUP):
-            key, content = (each.name, each.version.checksum), b""
-            if key not in self._records and each.version.size_bytes <= _RECORD_BYTES_MAX:
-                number = each.version.version
-                found = await items.get(each.name, number, group=NAMESPACES_GROUP, masked=True)
+        for item in await items.items(group=NAMESPACES_GROUP):
+            key, content = (item.name, item.version.checksum), b""
+            if key not in self._records and item.version.size_bytes <= _RECORD_BYTES_MAX:
+                number = item.version.version
+                found = await items.get(item.name, number, group=NAMESPACES_GROUP, masked=True)
                 content = found.content or b""
-            records[key] = self._records.get(key) or _shown(each.name, content)
+            records[key] = self._records.get(key) or _shown(item.name, content)
         marks = await (await cluster.registry(SYSTEM_NAMESPACE)).configuration.items(
             PRODUCTION_PREFIX
         )
-        named = {each.id: each for each in records.values()}
-        for id_ in (each.name.removeprefix(PRODUCTION_PREFIX) for each in marks):
+        named = {namespace.id: namespace for namespace in records.values()}
+        for id_ in (item.name.removeprefix(PRODUCTION_PREFIX) for item in marks):
             named[id_] = named.get(id_, NamedNamespace(id_))._replace(is_production=True)
         self._records, self.names = records, NamespaceNames(named.values(), home)
         return self.names

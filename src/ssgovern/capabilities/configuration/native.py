@@ -270,9 +270,9 @@ def _proposals(call: NativeRequest[pb.ConfigProposalsRequest]) -> None:
         reach = call.reach(list(request.reach), request.group, (request.namespace, ""))
         person = person_of(request.author if call.is_node else call.name)
         response = call.service.proposals.page(request, reach, person)
-        for each in () if call.is_node else response.proposals:
-            each.is_own = person_of(each.version.author) == person
-            each.may_approve = call.allows(guards.APPROVE.right, key_from_wire(each.item))
+        for proposal in () if call.is_node else response.proposals:
+            proposal.is_own = person_of(proposal.version.author) == person
+            proposal.may_approve = call.allows(guards.APPROVE.right, key_from_wire(proposal.item))
         call.reply(response)
 
 
@@ -290,7 +290,7 @@ def _read(call: NativeRequest[pb.ReadConfigRequest]) -> None:
     if not call.is_node:
         for version in response.versions:
             _reveal_or_mask(call, request.item, version, requested=request.secret)
-    size = sum(len(each.content) for each in response.versions)
+    size = sum(len(found_version.content) for found_version in response.versions)
     call.reply(response, long=size > config_limits.CONFIG_PUSH_BYTES_MAX)
 
 
@@ -449,7 +449,9 @@ def _decide_release(call: NativeRequest[pb.ConfigReleaseDecided]) -> None:
     request = call.request
     permit = _admit_step(call, request.release)
     permit.has_effect = bool(request.members)
-    permit.detail = ", ".join(f"{each.item} version {each.version}" for each in request.members)
+    permit.detail = ", ".join(
+        f"{member.item} version {member.version}" for member in request.members
+    )
     author = request.author if call.is_node else call.name
     call.propose(partial(call.service.releases.decide, request, author), step_response)
 
@@ -492,6 +494,6 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "decide_release": NativeOperation(pb.ConfigReleaseDecided, _decide_release, GUARDED),
     "settle_release": NativeOperation(pb.ConfigSettled, _settle, GUARDED),
     "read_release": NativeOperation(
-        pb.ReadConfigReleaseRequest, _read_release, "config-read", lambda it: it.release
+        pb.ReadConfigReleaseRequest, _read_release, "config-read", lambda entry: entry.release
     ),
 }

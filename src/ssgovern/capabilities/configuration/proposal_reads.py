@@ -67,15 +67,17 @@ class ProposalReads:
             if not shards >> shard & 1 or (part := self._part(shard)) is None:
                 continue
             closed = part.closed_proposals if request.closed else ()
-            found = [each for key, all_ in part.proposals if is_wanted(key) for each in all_]
-            found += [
-                each
-                for key, all_ in closed
-                for each in all_
-                if (request.closed == request.ALL or each.person == person) and is_wanted(key)
+            found = [
+                proposal for key, all_ in part.proposals if is_wanted(key) for proposal in all_
             ]
-            for each in found:
-                line = self.described(part, each)
+            found += [
+                proposal
+                for key, all_ in closed
+                for proposal in all_
+                if (request.closed == request.ALL or proposal.person == person) and is_wanted(key)
+            ]
+            for proposal in found:
+                line = self.described(part, proposal)
                 clear_content(line.version)
                 response.proposals.append(line)
                 filled_bytes += line.ByteSize()

@@ -82,9 +82,9 @@ class Proposals:
         for surplus in list(self.of(key))[: -kept.proposals]:
             self.remove(key, surplus.number)
         for item, proposals in self.freeze():
-            for each in proposals:
-                if each.closed_at_ms + kept.age_ms < time_ms:
-                    self.remove(item, each.number)
+            for proposal in proposals:
+                if proposal.closed_at_ms + kept.age_ms < time_ms:
+                    self.remove(item, proposal.number)
 
     def check_room(self, key: ServiceKey) -> None:
         """Raise LimitExceededError if the item already has the maximum number of proposals."""

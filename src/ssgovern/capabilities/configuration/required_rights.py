@@ -38,8 +38,8 @@ def check_version(
 
     def check(demands: list[Demand]) -> None:
         try:
-            for each in demands:
-                call.access.check_demand(publisher, each)
+            for demand in demands:
+                call.access.check_demand(publisher, demand)
         except PermissionDeniedError as error:
             call.note(str(key), error=error)
             raise
@@ -68,8 +68,8 @@ def check_right_from_nacos(
     if publisher is None or not has_only_from_nacos(publisher, _PUBLISH, key):
         return
     guarded = key._replace(service=key.service.removesuffix(SCHEMA) or key.service)
-    versions = [call.service.newest_of(each) for each in (key, guarded)]
-    if not call.is_node and any(each is not None and each.secret for each in versions):
+    versions = [call.service.newest_of(service_key) for service_key in (key, guarded)]
+    if not call.is_node and any(version is not None and version.secret for version in versions):
         call.check("config-read-secret", guarded)
     if not sent.deleted and _is_derived(key) and (versions[0] is None or versions[0].deleted):
         raise PermissionDeniedError(
@@ -83,7 +83,7 @@ def check_right_from_nacos(
 
 
 def _is_derived(key: ServiceKey) -> bool:
-    derivers = with_component(Capability, lambda each: each.derives_item)
+    derivers = with_component(Capability, lambda capability: capability.derives_item)
     return any(derives(key.group, key.service) for _, derives in derivers)
 
 
@@ -94,10 +94,10 @@ def check_proposal(
     key, version = key_from_wire(proposal.item), proposal.version
 
     def check(demands: list[Demand]) -> None:
-        for each in demands:
-            if each.is_of_rival:
+        for demand in demands:
+            if demand.is_of_rival:
                 raise RevisionConflictError(
-                    f"{each.why}, which was changed since this was proposed: refuse it, and have "
+                    f"{demand.why}, which was changed since this was proposed: refuse it, and have "
                     "it proposed again"
                 )
         then()
@@ -126,7 +126,7 @@ def _demands(
     assert publisher is not None, "it has limited rights"
     in_force = service.in_force(key, claim.prefix)
     own = in_force.pop(key, [])
-    if any(each.content == content for each in own):
+    if any(version.content == content for version in own):
         # What is stored may be published again, as a repeated `config apply` does.
         then([])
         return
@@ -134,9 +134,9 @@ def _demands(
         name: compiled
         for name, versions in in_force.items()
         if publisher.refusal or not call.access.allows(publisher, _PUBLISH, name)
-        if (compiled := [each.compiled for each in versions if each.revision > after])
+        if (compiled := [version.compiled for version in versions if version.revision > after])
     }
-    around = Surroundings([each.compiled for each in own], rivals)
-    texts = [*around.stored, *(each for versions in rivals.values() for each in versions)]
+    around = Surroundings([version.compiled for version in own], rivals)
+    texts = [*around.stored, *(version for versions in rivals.values() for version in versions)]
     long = format_.is_long(content, texts)
     call.compute(format_.demands, key, content, around, then=then, long=long)

@@ -147,7 +147,7 @@ class Keys:
 
 
 def _parsed(text: str) -> dict[str, _Key]:
-    secrets = [bytes.fromhex(each) for each in text.split()]
+    secrets = [bytes.fromhex(part) for part in text.split()]
     return {id_of(secret): _Key(secret) for secret in secrets}
 
 
@@ -162,7 +162,7 @@ def used_keys(parts: Iterable[Items]) -> Counter[str]:
     for part in parts:
         for item in part.topics.values():
             found.update(item.key_ids.values())
-        found.update(each.key_id for _, each in part.all_proposals() if each.key_id)
-        prepared = (each.published.version for each in part.preparing.prepared.values())
-        found.update(each.key_id for each in prepared if each.key_id)
+        found.update(proposal.key_id for _, proposal in part.all_proposals() if proposal.key_id)
+        prepared = (version.published.version for version in part.preparing.prepared.values())
+        found.update(version.key_id for version in prepared if version.key_id)
     return found

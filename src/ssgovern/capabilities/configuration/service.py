@@ -230,8 +230,8 @@ class ConfigService:
         return {
             name._replace(service=item.key.service): [
                 version
-                for each in (PRESENT, TRIAL)
-                if (version := item.decoded(item.number_of(each))) and version.compiled
+                for role in (PRESENT, TRIAL)
+                if (version := item.decoded(item.number_of(role))) and version.compiled
             ]
             for item in self._claimed(topic_of(CONFIG, name), prefix)
         }
@@ -315,11 +315,11 @@ class ConfigService:
     def _check_keeps_proposal(self, draft: VersionDraft) -> None:
         """Raise if a draft would replace a different proposal for the version that it edits."""
         part, new = self._part(draft.shard), draft.entry.published
-        for each in () if part is None else part.proposals.of(draft.location.topic):
-            old = each.published
+        for proposal in () if part is None else part.proposals.of(draft.location.topic):
+            old = proposal.published
             is_replaced = (old.person, old.if_version) == (new.person, new.if_version)
             if is_replaced and not is_same_proposal(new.version, old.version):
-                raise proposal_conflict(key_from_wire(new.item), each.number)
+                raise proposal_conflict(key_from_wire(new.item), proposal.number)
 
     def prepare(
         self, request: pb.PrepareConfigRequest, draft: VersionDraft, waiter: Waiter

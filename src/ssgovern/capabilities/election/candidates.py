@@ -151,4 +151,6 @@ class Candidates:
 def _has_session(topic: CachedServices, election: ServiceKey) -> bool:
     """Whether a copy that is up to date shows a leader, or a candidate that is about to be one."""
     is_current = topic.watch.is_current and topic.watch.error is None
-    return is_current and any(not it.unhealthy for it in topic.copy_of(election).messages())
+    return is_current and any(
+        not instance.unhealthy for instance in topic.copy_of(election).messages()
+    )

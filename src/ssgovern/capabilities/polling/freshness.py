@@ -84,5 +84,5 @@ class Freshness:
         )
         kind, answer = MessageType.LIST_SERVICES, native_pb2.ListServicesResponse
         listed = await self._cluster.call(kind, request, answer, repeatable=True, key=first)
-        found = {key_from_wire(each.service): each.revision for each in listed.services}
+        found = {key_from_wire(service.service): service.revision for service in listed.services}
         return {key: at for key, at in found.items() if is_pattern or key == first}

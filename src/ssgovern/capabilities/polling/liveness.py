@@ -87,7 +87,9 @@ class Liveness:
         if self._is_mass_close():
             self._mass_until_ms = now_ms + _MASS_WINDOW_MS
         for stream in [
-            it for it, at_ms in self._closed_ms.items() if now_ms - at_ms >= RECONNECT_MS
+            heartbeats
+            for heartbeats, at_ms in self._closed_ms.items()
+            if now_ms - at_ms >= RECONNECT_MS
         ]:
             del self._closed_ms[stream]
             # In doubt, the lease is left to expire.

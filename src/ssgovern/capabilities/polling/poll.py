@@ -221,22 +221,22 @@ class Poll:
     def open(self, *subscribers: PollingSubscriber | None) -> None:
         """Become the latest poll of some subscriptions, which ends the one before."""
         self._open, self._body = tuple(filter(None, subscribers)), None
-        for each in self._open:
-            each.wake_poll()
-            each.poll = self._signal
-            each.on_poll()
+        for subscriber in self._open:
+            subscriber.wake_poll()
+            subscriber.poll = self._signal
+            subscriber.on_poll()
 
     def close(self) -> None:
         """Note that the program has no open poll, unless a later one has come."""
-        for each in self._open:
-            if each.poll is self._signal:
-                each.poll, each.polled_s = None, asyncio.get_running_loop().time()
+        for subscriber in self._open:
+            if subscriber.poll is self._signal:
+                subscriber.poll, subscriber.polled_s = None, asyncio.get_running_loop().time()
         self._open = ()
 
     @property
     def is_latest(self) -> bool:
         """Whether no later poll has come, and the node still serves the program."""
-        return all(each.poll is self._signal for each in self._open)
+        return all(subscriber.poll is self._signal for subscriber in self._open)
 
     async def wait(self) -> bool:
         """Wait for news. Return False if the poll must end without looking for more."""

@@ -114,7 +114,11 @@ class PolledTopics:
 
     def _copies_of(self, service: ServiceKey) -> list[SharedService]:
         audiences = NO_TRIALS, *self._trials.get(service, ())
-        return list(filter(None, (self._services.entries.get((service, it)) for it in audiences)))
+        return list(
+            filter(
+                None, (self._services.entries.get((service, audience)) for audience in audiences)
+            )
+        )
 
     def _context(self, key: ServiceKey) -> CopyContext:
         assert self._cache.relay is not None, "callers have awaited `open`"
@@ -129,7 +133,11 @@ class PolledTopics:
 
     def subscribers_of(self, topic: ServiceKey) -> Collection[PollingSubscriber]:
         """Return the subscribers of a service, of a document of rules, or of an item."""
-        return {each: None for copy in self._of(topic) for each in copy.subscribers_of(topic)}
+        return {
+            subscriber: None
+            for copy in self._of(topic)
+            for subscriber in copy.subscribers_of(topic)
+        }
 
     def target(self, topic: ServiceKey, position: LogPosition) -> LogPosition | None:
         """Return what a subscriber must confirm for a wait; None while a copy may lack a change."""

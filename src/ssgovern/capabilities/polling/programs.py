@@ -175,15 +175,15 @@ class Programs:
 
     def end(self, program: Program, *subscribers: PollingSubscriber | None) -> None:
         """End some of a program's subscriptions. With the last, the node forgets the program."""
-        for each in filter(None, subscribers):
-            each.close()
-            each.wake_poll()
-            each.poll = None
-            del self.copies.everyone[each]
-            self.applied.on_relayed_progress(each)
-            if each is program.services:
+        for subscriber in filter(None, subscribers):
+            subscriber.close()
+            subscriber.wake_poll()
+            subscriber.poll = None
+            del self.copies.everyone[subscriber]
+            self.applied.on_relayed_progress(subscriber)
+            if subscriber is program.services:
                 program.services, program.lease, program.serial = None, None, 0
-                self.moves.forget(each)
+                self.moves.forget(subscriber)
             else:
                 program.serial = 0 if program.has_joint_items else program.serial
                 program.items, program.has_joint_items = None, False
@@ -215,8 +215,8 @@ class Programs:
         since_s = self.dismissals.fitness.since_s
         if self._unfit_since_s != since_s:
             self._unfit_since_s = since_s
-            for each in self.copies.everyone:
-                each.wake_poll()
+            for subscriber in self.copies.everyone:
+                subscriber.wake_poll()
 
     def _on_rights(self, _changed: Sequence[Principal]) -> None:
         self.rights_revision += 1
@@ -232,7 +232,11 @@ class Programs:
             return
         waiting = [subscriber for subscriber in self.copies.everyone if subscriber.poll is None]
         self._oldest_poll_s = min((subscriber.polled_s for subscriber in waiting), default=now_s)
-        for each in [subscriber for subscriber in waiting if subscriber.polled_s < before_s]:
+        for polling_subscriber in [
+            subscriber for subscriber in waiting if subscriber.polled_s < before_s
+        ]:
             # The poll of a running program may be waiting for an overloaded node.
-            if not self._hold.postpones((before_s - each.polled_s) * 1000.0, ABSENT_S * 1000.0):
-                self.end(self._programs[each.who.session_id], each)
+            if not self._hold.postpones(
+                (before_s - polling_subscriber.polled_s) * 1000.0, ABSENT_S * 1000.0
+            ):
+                self.end(self._programs[polling_subscriber.who.session_id], polling_subscriber)

@@ -76,7 +76,9 @@ class ReportSettings:
         while True:
             await asyncio.sleep(_CHECKED_S)
             since_s = self._loop.time() - _UNUSED_S
-            self._known = {key: it for key, it in self._known.items() if it.used_s > since_s}
+            self._known = {
+                key: known for key, known in self._known.items() if known.used_s > since_s
+            }
             for services in batched(list(self._known), _CHECKED_AT_ONCE, strict=False):
                 for namespace, service in services:
                     await self._check(ServiceKey(namespace, DEFAULT_GROUP, service))

@@ -55,9 +55,9 @@ async def share(context: ApiContext, request: ApiRequest) -> Answer:
     failure: BaseException | None = None
     try:
         async with asyncio.TaskGroup() as tasks:
-            for each in asked.takes:
-                fields = each.model_dump()
-                fields["counter"] = bytes.fromhex(each.counter)
+            for asked_take in asked.takes:
+                fields = asked_take.model_dump()
+                fields["counter"] = bytes.fromhex(asked_take.counter)
                 take = quota_pb2.TakeRequest(service=service, **fields)
                 decided.append(tasks.create_task(ask("take", take, quota_pb2.TakeResponse)))
             if asked.reports or not asked.takes:
@@ -69,7 +69,7 @@ async def share(context: ApiContext, request: ApiRequest) -> Answer:
     return Answer(
         bodies.SharedLimitsAnswer(
             grants=[*map(_grant, granted.grants)],
-            decisions=[_decision(each.result()) for each in decided],
+            decisions=[_decision(task.result()) for task in decided],
         )
     )
 

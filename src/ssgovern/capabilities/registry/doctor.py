@@ -19,8 +19,8 @@ _MISSING_CONFIG = "ssg-missing-config"
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     """Yield the findings of both checks."""
-    for each in (_on_loopback, _without_configuration):
-        async for finding in each(visit):
+    for run_check in (_on_loopback, _without_configuration):
+        async for finding in run_check(visit):
             yield finding
 
 
@@ -52,12 +52,12 @@ async def _on_loopback(visit: DoctorVisit) -> AsyncIterator[Finding]:
         found = native_pb2.FindInstancesResponse
         answers = await ask_every_primary(registry, MessageType.FIND_INSTANCES, request, found)
         services |= {
-            f"{each.service.namespace}/{each.service.service}"
+            f"{instance.service.namespace}/{instance.service.service}"
             for answer in answers
-            for each in answer.instances
-            if is_loopback(each.instance.host)
-            and each.service.namespace != SYSTEM_NAMESPACE
-            and each.service.group != GATEWAYS_GROUP
+            for instance in answer.instances
+            if is_loopback(instance.instance.host)
+            and instance.service.namespace != SYSTEM_NAMESPACE
+            and instance.service.group != GATEWAYS_GROUP
         }
     if services:
         yield Finding(

@@ -18,15 +18,17 @@ async def survey_gateways(
     rollout: Rollout, store: RuleStore, subscribers: Sequence[Subscriber]
 ) -> None:
     """Record the warnings about the entries of the gateways that follow a rollout's service."""
-    gateways = sorted({each.service for each in subscribers if "at-gateway" in each.features})
+    gateways = sorted(
+        {subscriber.service for subscriber in subscribers if "at-gateway" in subscriber.features}
+    )
     if not splits_traffic(rollout.plan.steps):
         return
     entries: list[EntryRule] = []
     for gateway in gateways:
         stored = await store.read(e for e in await store.listed(gateway) if e.name.kind == "entry")
-        documents = [each.document for each in stored if each.document]
+        documents = [document.document for document in stored if document.document]
         for entry in rules_for(gateway, documents, rollout.setup.started_ms // 1000).entries:
-            entries += (each for each in entry.branches if each.forward == rollout.service)
+            entries += (rule for rule in entry.branches if rule.forward == rollout.service)
     if rollout.sticky or rollout.plan.cookie:
         for hazard in hazards_of(entries, rollout.sticky):
             rollout.caution(hazard)
@@ -37,12 +39,12 @@ def hazards_of(entries: Sequence[EntryRule], sticky: str) -> Iterator[str]:
     if sticky:
         source, _, name = sticky.partition(":")
         header = {"cookie": "cookie", "header": name.lower()}.get(source)
-        edits = (each.request_headers for each in entries)
-        if any(header in (*each.remove, *dict(each.set)) for each in edits):
+        edits = (entry.request_headers for entry in entries)
+        if any(header in (*header_edits.remove, *dict(header_edits.set)) for header_edits in edits):
             yield "key-edited"
         return
     # With and without `www.`, a host is the same site, whose pages use relative links.
-    if len({host.removeprefix("www.") for each in entries for host in each.hosts or ("*",)}) > 1:
+    if len({host.removeprefix("www.") for entry in entries for host in entry.hosts or ("*",)}) > 1:
         yield "hosts"
-    if any(each.cors for each in entries):
+    if any(entry.cors for entry in entries):
         yield "fetched"

@@ -28,8 +28,8 @@ class CallerCounts:
             return []
         query = TopologyQuery(namespace=rollout.namespace, around=service, since="1h")
         graph = await self._reader.ask(query.focused(services=[service], is_whole=True))
-        names = [each.caller for each in graph.edges if each.callee == service]
-        return [each for each in names if each not in ("", service, *ignored)]
+        names = [edge.caller for edge in graph.edges if edge.callee == service]
+        return [name for name in names if name not in ("", service, *ignored)]
 
     async def watch(self, rollout: Rollout, before: Sequence[Interval]) -> tuple[CallerWatch, str]:
         """Return the callers' baselines, which end with the service's own, and any caution."""
@@ -58,7 +58,7 @@ class CallerCounts:
         for time_ms, name, version, calls, failed in answer.outcomes:
             by_start.setdefault(time_ms, {}).setdefault(name, {})[version] = Calls(calls, failed)
         starts_ms = range(since_ms, until_ms, limits.ROLLOUT_INTERVAL_MS)
-        return [CallerInterval(each, by_start.get(each, {})) for each in starts_ms]
+        return [CallerInterval(start_ms, by_start.get(start_ms, {})) for start_ms in starts_ms]
 
     async def route(self, rollout: Rollout, caller: HarmedCaller, now_ms: int) -> str:
         """Return the caller's route whose failures have grown the most."""
@@ -66,7 +66,7 @@ class CallerCounts:
         async def routes(since_ms: int, until_ms: int) -> dict[str, tuple[int, int]]:
             times = query_range(rollout.namespace, since_ms, until_ms)
             answer = await self._reader.ask(BreakdownQuery(**times, service=caller.service))
-            return {each.name: (each.calls, each.errors) for each in answer.groups}
+            return {calls.name: (calls.calls, calls.errors) for calls in answer.groups}
 
         def growth(name: str) -> float:
             calls, failed = before.get(name, (1, 0))

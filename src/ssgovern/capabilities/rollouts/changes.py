@@ -40,8 +40,12 @@ async def _changes(cluster: ClusterClient, scope: ChangeScope) -> list[SystemCha
             continue
         found += _of(newest, is_newest=True)
         if newest.number > 1 and newest.setup.started_ms > scope.since_ms:
-            past = [each for each in await ledger.past(newest.key) if each.number < newest.number]
-            found += [change for each in past for change in _of(each, is_newest=False)]
+            past = [
+                rollout
+                for rollout in await ledger.past(newest.key)
+                if rollout.number < newest.number
+            ]
+            found += [change for rollout in past for change in _of(rollout, is_newest=False)]
     return found
 
 
@@ -97,10 +101,12 @@ def deployment_at(
 
     The time of a first call is not exact: it can be much later than the deployment's.
     """
-    for each in reversed(deployments):
-        if each.version == version and each.started_ms <= time_ms + _SAME_START_MS:
-            is_restart = is_exact and time_ms > each.started_ms + _SAME_START_MS
-            return _UNSEEN if is_restart and each.verdict not in (JUDGING, WORSE) else each
+    for deployment in reversed(deployments):
+        if deployment.version == version and deployment.started_ms <= time_ms + _SAME_START_MS:
+            is_restart = is_exact and time_ms > deployment.started_ms + _SAME_START_MS
+            return (
+                _UNSEEN if is_restart and deployment.verdict not in (JUDGING, WORSE) else deployment
+            )
     return _UNSEEN
 
 

@@ -56,7 +56,7 @@ class Counted(NamedTuple):
     @property
     def is_proxied(self) -> bool:
         """Whether a gateway or a proxy has counted some of the calls."""
-        return any(each.is_proxied for each in self.routes)
+        return any(route.is_proxied for route in self.routes)
 
 
 @dataclass(slots=True)
@@ -97,11 +97,11 @@ class CountReader:
         else:
             found = await self._versions(scope, [service])
         return Counted(
-            [each for each in found.series if each.service == service],
-            [each for each in found.signs if each.service == service],
-            [each for each in found.routes if each.service == service],
+            [series for series in found.series if series.service == service],
+            [count for count in found.signs if count.service == service],
+            [route for route in found.routes if route.service == service],
             [*found.gaps, *self._gaps.periods],
-            [each for each in found.marked_routes if each.service == service],
+            [route for route in found.marked_routes if route.service == service],
         )
 
     async def series(
@@ -139,11 +139,11 @@ class CountReader:
         """Note that a service asks, and forget those that have stopped asking."""
         now_ms = self._wall_ms()
         self._shared.setdefault(namespace, _Shared()).asked_ms[service] = now_ms
-        for each in self._shared.values():
-            each.asked_ms = {
-                k: e for k, e in each.asked_ms.items() if now_ms - e < _ASKED_LATELY_MS
+        for shared in self._shared.values():
+            shared.asked_ms = {
+                k: e for k, e in shared.asked_ms.items() if now_ms - e < _ASKED_LATELY_MS
             }
-        self._shared = {name: each for name, each in self._shared.items() if each.asked_ms}
+        self._shared = {name: shared for name, shared in self._shared.items() if shared.asked_ms}
         return self._shared[namespace]
 
     async def _versions(self, scope: dict[str, Any], names: Sequence[str]) -> VersionCounts:
@@ -157,7 +157,7 @@ class CountReader:
         try:
             found = await self._telemetry.ask(self._cluster, query, None)
             # The judge knows of earlier outages from `gaps`.
-            if missing := [each for each in found.missing if not each.down_ms]:
+            if missing := [collector for collector in found.missing if not collector.down_ms]:
                 raise UnavailableError(f"the collector {missing[0].id} does not answer")
         except UnavailableError:
             self._missing_ms = self._missing_ms or self._wall_ms()

@@ -33,35 +33,35 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         answer = await registry.capability("rollouts").ask(
             "recent", pb.RolloutRequest(service=everything), pb.RolloutResponse, repeatable=True
         )
-        for each in map(state_shown, RolloutList.model_validate_json(answer.body_json).rollouts):
-            if each.is_over:
+        for rollout in map(state_shown, RolloutList.model_validate_json(answer.body_json).rollouts):
+            if rollout.is_over:
                 continue
-            if callers := await _ignoring_callers(each, registry):
+            if callers := await _ignoring_callers(rollout, registry):
                 yield Finding(
                     "rollout-ignored",
                     "advice",
-                    f"callers of {each.service} ignore the percentages of its rollout",
+                    f"callers of {rollout.service} ignore the percentages of its rollout",
                     (
                         "start few new instances, because each gets its full share of their calls."
                         " If they balance by weight, use `rollout start --by weights`."
                     ),
                     ", ".join(callers[:_NAMED_MAX]),
                 )
-            waited_ms = visit.now_ms - each.since_ms
-            is_stuck = bool(each.report.problem) or machine.is_stalled(each, visit.now_ms)
-            is_planned = each.wait.kind.category == "time" and not each.is_on_hold
+            waited_ms = visit.now_ms - rollout.since_ms
+            is_stuck = bool(rollout.report.problem) or machine.is_stalled(rollout, visit.now_ms)
+            is_planned = rollout.wait.kind.category == "time" and not rollout.is_on_hold
             if is_stuck or (waited_ms > _WAIT_MS_MAX and not is_planned):
                 level: Level = "warning" if is_stuck else "advice"
                 yield Finding(
                     "rollout-stuck",
                     level,
-                    f"the rollout of {each.service} has made no progress for {span(waited_ms)}",
+                    f"the rollout of {rollout.service} has made no progress for {span(waited_ms)}",
                     (
                         "find the reason before you abort the rollout or promote it by hand:"
-                        f" run `ss-govern rollout status {each.service} -n {each.namespace} -g"
-                        f" {each.group}`."
+                        f" run `ss-govern rollout status {rollout.service}"
+                        f" -n {rollout.namespace} -g {rollout.group}`."
                     ),
-                    each.report.problem or wording.waiting(each),
+                    rollout.report.problem or wording.waiting(rollout),
                 )
     try:
         for registry in visit.namespaces:
@@ -75,7 +75,7 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
 async def _ignoring_callers(rollout: Rollout, registry: Registry) -> list[str]:
     """Return the clients of other registries' ports that call a new instance in any step."""
     is_obeyed = rollout.plan.by == "weights" or "only-dubbo" in rollout.report.cautions
-    is_warned = any(each.kind == "callers" for each in rollout.setup.warnings)
+    is_warned = any(warning.kind == "callers" for warning in rollout.setup.warnings)
     if rollout.is_decided or is_obeyed or not is_warned:
         return []
     found = await registry.subscribers(rollout.service, group=rollout.group)
@@ -93,7 +93,7 @@ async def _without_verdicts(registry: Registry) -> AsyncIterator[Finding]:
         counts = OutcomeList.model_validate_json(answer.answer_json)
         if counts.missing:
             raise UnavailableError(counts.missing[0].reason)
-        return {each[1] for each in counts.outcomes}
+        return {outcome[1] for outcome in counts.outcomes}
 
     called = await services()
     registered = {

@@ -38,16 +38,16 @@ class ServicePorts(NamedTuple):
     @property
     def doubtful_named(self) -> str:
         """The first few doubtful ports, for a message."""
-        return named([each.address for each in self.doubtful])
+        return named([instance.address for instance in self.doubtful])
 
     def with_marked(self, rollout: Rollout) -> list[Instance]:
         """Return the instances. A marked port keeps its version, whatever its HTTP port does."""
         marked = dict.fromkeys(rollout.marks.weights, rollout.plan.to) | {**rollout.marks.disabled}
         return [
-            replace(each, version=marked[each.id])
-            if each.id in marked and is_of_dubbo(each.metadata) and not each.version
-            else each
-            for each in (*self.instances, *(e for e in self.doubtful if e.id in marked))
+            replace(instance, version=marked[instance.id])
+            if instance.id in marked and is_of_dubbo(instance.metadata) and not instance.version
+            else instance
+            for instance in (*self.instances, *(e for e in self.doubtful if e.id in marked))
         ]
 
 
@@ -84,8 +84,10 @@ class PortReader:
         if groups[key.group].is_dubbo_only or not is_one_service(groups):
             found = {key: found[key]}
         # The service's own group comes last, so it wins if an id occurs twice.
-        by_id = {each.id: (each, place) for place, listed in found.items() for each in listed}
-        labelled = [self._lanes.labelled(each) for each, _ in by_id.values()]
+        by_id = {
+            instance.id: (instance, place) for place, listed in found.items() for instance in listed
+        }
+        labelled = [self._lanes.labelled(instance) for instance, _ in by_id.values()]
         known = [replace(e, version=version_of(e)) for e in labelled if not is_of_dubbo(e.metadata)]
         doubtful = []
         for provider in providers_among(labelled):

@@ -25,7 +25,7 @@ def operations_for(port: HttpPort, scope: Scope) -> RolloutOperations:
 
 
 def _key(request: ApiRequest) -> ServiceKey:
-    return ServiceKey(*(request.path[each] for each in ServiceKey._fields))
+    return ServiceKey(*(request.path[field] for field in ServiceKey._fields))
 
 
 def _named(request: ApiRequest, service: str) -> ServiceKey:

@@ -133,14 +133,16 @@ class RolloutLedger(RecordItems):
         """
         listed = await (await self._items()).items(prefix_of(namespace, NEWEST))
         wanted = [
-            each
-            for each in listed
-            if each.version.published_at_ms >= since_ms
-            or not {ACTIVE, _PROPOSED}.isdisjoint(each.version.labels)
+            item
+            for item in listed
+            if item.version.published_at_ms >= since_ms
+            or not {ACTIVE, _PROPOSED}.isdisjoint(item.version.labels)
         ]
-        wanted.sort(key=lambda each: -each.version.published_at_ms)
-        found = [await self.read(each.name) for each in wanted[: limits.ROLLOUT_LISTED_MAX]]
-        rollouts = [each.rollout for each in found if each is not None]
+        wanted.sort(key=lambda item: -item.version.published_at_ms)
+        found = [await self.read(item.name) for item in wanted[: limits.ROLLOUT_LISTED_MAX]]
+        rollouts = [
+            stored_rollout.rollout for stored_rollout in found if stored_rollout is not None
+        ]
         for rollout in rollouts:
             rollout.tally.routes, rollout.tally.trends = {}, {}
         return rollouts

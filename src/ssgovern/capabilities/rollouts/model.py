@@ -391,7 +391,7 @@ class Rollout:
     @property
     def last_share(self) -> float:
         """The last percentage that the new version had; 0 if it had none."""
-        return next((each.percent for each in self.events[::-1] if each.percent), 0)
+        return next((event.percent for event in self.events[::-1] if event.percent), 0)
 
     @property
     def serves_alone(self) -> bool:
@@ -418,7 +418,7 @@ class Rollout:
     @property
     def holding_alarms(self) -> list[CriticalAlarm]:
         """The critical alarms that nobody has accepted, oldest first."""
-        return [each for each in self.evidence.critical if each.episode > self.accepted_episode]
+        return [alarm for alarm in self.evidence.critical if alarm.episode > self.accepted_episode]
 
     @property
     def awaits_alarm(self) -> bool:

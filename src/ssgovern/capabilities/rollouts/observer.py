@@ -66,10 +66,12 @@ class Roster:
 
     def update(self, instances: Sequence[Instance]) -> None:
         """Note the instances that are listed now."""
-        names = [(name, each) for each in instances for name in (each.address, each.id)]
-        self.ids = {name: each.id for name, each in names if takes_part(each)}
-        self.versions = {name: each.version for name, each in names}
-        in_lanes = {name for name, each in names if each.metadata.get("lane")}
+        names = [
+            (name, instance) for instance in instances for name in (instance.address, instance.id)
+        ]
+        self.ids = {name: instance.id for name, instance in names if takes_part(instance)}
+        self.versions = {name: instance.version for name, instance in names}
+        in_lanes = {name for name, instance in names if instance.metadata.get("lane")}
         self.copies = {name for name, _ in names} - in_lanes - self.ids.keys()
         outsiders = [*self.outsiders, *(name for name, _ in names)]
         kept = [name for name in outsiders if name not in self.ids]
@@ -77,9 +79,11 @@ class Roster:
 
     def note_markings(self, signs: Iterable[SignCount]) -> None:
         """Note which failures each version has lately said that it marks."""
-        for each in sorted(each for each in signs if each.sign.startswith(MARKING)):
-            if each.instance not in self.outsiders:
-                self.markings[each.version] = each.sign
+        for count in sorted(
+            sign_count for sign_count in signs if sign_count.sign.startswith(MARKING)
+        ):
+            if count.instance not in self.outsiders:
+                self.markings[count.version] = count.sign
 
     def marks_alike(self, rollout: Rollout) -> bool:
         """Whether both sides mark the same failures, without which the marks blame one of them."""
@@ -152,20 +156,24 @@ class TelemetryObserver:
         """Return the open critical alarms of the service and its callers since the start."""
         registry = await self._cluster.registry(LEDGER.namespace)
         alarms = critical_since_start(rollout, await read_record(registry, LEDGER, AlarmLedger))
-        if any(each.service != rollout.service for each in alarms):
+        if any(alarm.service != rollout.service for alarm in alarms):
             near = {rollout.service, *await self.callers.names(rollout)}
-            alarms = [each for each in alarms if each.service in near]
+            alarms = [alarm for alarm in alarms if alarm.service in near]
         return alarms[-limits.ROLLOUT_ALARMS_MAX :]
 
     async def reported(self) -> list[tuple[ServiceKey, Deployment]]:
         """Return the versions that have lately begun to report calls, in all namespaces."""
         started: list[tuple[ServiceKey, Deployment]] = []
-        if not any(each.is_available for each in await self._telemetry.collectors(self._cluster)):
+        if not any(
+            collector.is_available for collector in await self._telemetry.collectors(self._cluster)
+        ):
             return started
         status = await in_time(
             self._telemetry.ask(self._cluster, CollectorsQuery(since="1m"), None)
         )
-        for namespace in sorted({name for each in status.collectors for name in each.namespaces}):
+        for namespace in sorted(
+            {name for collector in status.collectors for name in collector.namespaces}
+        ):
             graph = await in_time(self.reader.ask(reported.versions_query(namespace)))
             started += reported.started(namespace, graph)
         return started
@@ -189,25 +197,27 @@ class TelemetryObserver:
         """Return the service's alarms that fire, and did not when the rollout started."""
         alarms = AlarmOperations(self._telemetry, self._cluster, None)
         own = (e for e in await alarms.firing(rollout.namespace) if e.service == rollout.service)
-        return [each.name for each in own if each.since_ms >= rollout.setup.started_ms]
+        return [alarm.name for alarm in own if alarm.since_ms >= rollout.setup.started_ms]
 
     async def versions(self, rollout: Rollout) -> list[str]:
         """Return the versions that had calls outside of lanes in the last minutes."""
         query = TopologyQuery(namespace=rollout.namespace, around=rollout.service, layers=True)
         query = query.focused(services=[rollout.service], is_whole=True)
         edges = (await self._telemetry.ask(self._cluster, query, None)).edges
-        layers = (each for edge in edges if edge.callee == rollout.service for each in edge.layers)
-        return sorted({each.version for each in layers if not each.lane} - {""})
+        layers = (
+            layer for edge in edges if edge.callee == rollout.service for layer in edge.layers
+        )
+        return sorted({layer.version for layer in layers if not layer.lane} - {""})
 
     async def firing(self, rollout: Rollout) -> list[str]:
         """Return the alarms of `fail_on` that fire."""
         alarms = AlarmOperations(self._telemetry, self._cluster, None)
         found = await alarms.firing(rollout.namespace)
-        firing = {(each.service, each.name) for each in found if concerns(rollout, each)}
+        firing = {(alarm.service, alarm.name) for alarm in found if concerns(rollout, alarm)}
         return [
-            each
-            for each in rollout.plan.fail_on
-            if not firing.isdisjoint(alarms_named(each, rollout.service))
+            alarm
+            for alarm in rollout.plan.fail_on
+            if not firing.isdisjoint(alarms_named(alarm, rollout.service))
         ]
 
     async def doubtful(self, rollout: Rollout) -> Wait | None:
@@ -215,18 +225,20 @@ class TelemetryObserver:
         registry = await self._cluster.registry(LEDGER.namespace)
         ledger = await read_record(registry, LEDGER, AlarmLedger)
         collectors = await self._telemetry.collectors(self._cluster)
-        if not any(each.id == ledger.evaluator and each.is_available for each in collectors):
+        if not any(
+            collector.id == ledger.evaluator and collector.is_available for collector in collectors
+        ):
             ledger = AlarmLedger()
         found: list[Wait] = []
-        for each in rollout.plan.fail_on:
+        for alarm in rollout.plan.fail_on:
             meanings = [
                 (service, name, rollout.plan.to if service == rollout.service else "")
-                for service, name in alarms_named(each, rollout.service)
+                for service, name in alarms_named(alarm, rollout.service)
             ]
             if doubt := doubt_about(ledger, rollout.namespace, meanings):
                 kind = WaitKind.ALARM_PENDING if doubt == "pending" else WaitKind.ALARM_UNREAD
-                found.append(Wait(kind, each))
-        return min(found, key=lambda each: each.kind is not WaitKind.ALARM_PENDING, default=None)
+                found.append(Wait(kind, alarm))
+        return min(found, key=lambda wait: wait.kind is not WaitKind.ALARM_PENDING, default=None)
 
     async def tell(self, rollout: Rollout) -> None:
         """Send the outcome to the receivers. Repeating this sends it once."""
@@ -238,7 +250,7 @@ class TelemetryObserver:
 
     async def tell_to_stop(self, rollout: Rollout) -> None:
         """Ask the receivers to stop a worker's new instances. Repeating this sends it once."""
-        strike = next(each for each in reversed(rollout.events) if each.new is not None)
+        strike = next(event for event in reversed(rollout.events) if event.new is not None)
         lines = [in_both(partial(wording.event, rollout, strike))]
         title = partial(wording.stop_them, rollout)
         await self._notify(rollout, f":strike {rollout.strikes}", strike.time_ms, title, lines)
@@ -313,24 +325,24 @@ def stalled_step(rollout: Rollout) -> int:
         return _CALLER_STALLS - rollout.caller_watch.withdrawals
     if rollout.baseline and rollout.awaits_recovery:
         # Each such withdrawal is told, whatever was told about its step.
-        return -sum(each.is_shared for each in rollout.events)
+        return -sum(event.is_shared for event in rollout.events)
     return len(rollout.plan.steps) if rollout.is_decided else rollout.step
 
 
 def critical_since_start(rollout: Rollout, ledger: AlarmLedger) -> list[CriticalAlarm]:
     """Return the namespace's open critical alarms that fired during a rollout, oldest first."""
     # An open alarm's own time changes whenever its data pauses.
-    fired_ms = {each.episode: each.fired_ms for each in ledger.events}
+    fired_ms = {event.episode: event.fired_ms for event in ledger.events}
     began_ms = next(
         (e.time_ms for e in rollout.events if e.state == "starting"), rollout.setup.started_ms
     )
     return [
-        CriticalAlarm(episode=each.episode, service=each.service, name=each.name)
-        for each in sorted(ledger.alarms, key=lambda each: each.episode)
-        if (each.namespace, each.level) == (rollout.namespace, "critical")
-        and each.progress.is_open
-        and fired_ms.get(each.episode, each.since_ms) >= began_ms
-        and concerns(rollout, each)
+        CriticalAlarm(episode=alarm.episode, service=alarm.service, name=alarm.name)
+        for alarm in sorted(ledger.alarms, key=lambda alarm: alarm.episode)
+        if (alarm.namespace, alarm.level) == (rollout.namespace, "critical")
+        and alarm.progress.is_open
+        and fired_ms.get(alarm.episode, alarm.since_ms) >= began_ms
+        and concerns(rollout, alarm)
     ]
 
 
@@ -367,7 +379,7 @@ def intervals_of(
     `own` is given if a proxy has apportioned its counts. It holds what the instances themselves
     counted. The callers' durations, 3xx and 4xx are then left out.
     """
-    in_lanes = {each.instance for each in counted.signs if each.sign == "in-lane"}
+    in_lanes = {count.instance for count in counted.signs if count.sign == "in-lane"}
     roster.note_markings(counted.signs)
     has_marks = roster.marks_alike(rollout)
     # A baseline that lacked the marks would blame a new version whose first report comes later.
@@ -387,18 +399,18 @@ def intervals_of(
 
     def by_side(series: Iterable[CallsOverTime]) -> dict[tuple[int, bool | None], list[CallPoint]]:
         found = defaultdict(list)
-        for each in series:
-            for one in each.points:
-                found[one.time_ms, is_new(one.time_ms, each.name, each.version)].append(one)
+        for line in series:
+            for point in line.points:
+                found[point.time_ms, is_new(point.time_ms, line.name, line.version)].append(point)
         return found
 
     points = by_side(counted.series)
     timed = points if own is None else by_side(own)
     signs: dict[tuple[int, bool | None], Counter[tuple[str, int]]] = defaultdict(Counter)
-    for one in counted.signs:
-        if own is None or one.view != CallView.CALLER or one.sign not in ("3xx", "4xx"):
-            side = is_new(one.time_ms, one.instance, one.version)
-            signs[one.time_ms, side][one.sign, one.view] += one.times
+    for count in counted.signs:
+        if own is None or count.view != CallView.CALLER or count.sign not in ("3xx", "4xx"):
+            side = is_new(count.time_ms, count.instance, count.version)
+            signs[count.time_ms, side][count.sign, count.view] += count.times
 
     def calls(key: tuple[int, bool]) -> Calls:
         # Several views may have counted the same events, so the highest count stands.
@@ -409,11 +421,11 @@ def intervals_of(
         total, failed = sum(e.calls for e in points[key]), sum(e.errors for e in points[key])
         if has_marks or (may_have_marks and not points[key[0], True]):
             failed = min(total, failed + most.get("marked", 0))
-        latencies = _latencies(each.cells or {} for each in timed[key])
+        latencies = _latencies(point.cells or {} for point in timed[key])
         return Calls(total, failed, latencies, most)
 
     if has_marks and counted.routes:
-        marked = {each[:4]: each for each in counted.marked_routes}
+        marked = {route[:4]: route for route in counted.marked_routes}
         counted = counted._replace(routes=[marked.get(e[:4], e) for e in counted.routes])
     routes, is_proxied = _routes(rollout, roster, counted), counted.is_proxied
 
@@ -433,22 +445,22 @@ def _is_new_version(rollout: Rollout, version: str) -> bool | None:
 
 def _routes(rollout: Rollout, roster: Roster, counted: Counted) -> dict[int, dict[str, RouteCalls]]:
     """Return the calls of each interval by route. They name a version, but no instance."""
-    copies = (each for each in counted.series if each.name in roster.copies)
-    mixed_ms = {point.time_ms for each in copies for point in each.points}
+    copies = (series for series in counted.series if series.name in roster.copies)
+    mixed_ms = {point.time_ms for series in copies for point in series.points}
     # Envoy counts a failed gRPC call only at its instance, and not on its route.
     is_apportioned = rollout.setup.has_mixed_rule or rollout.setup.is_grpc
     rows: dict[tuple[int, str], list[RouteCount]] = defaultdict(list)
-    for each in () if rollout.plan.config else counted.routes:
-        is_exact = each.time_ms not in mixed_ms and not (each.is_proxied and is_apportioned)
-        if each.route and is_exact and _is_new_version(rollout, each.version) is not None:
-            key = route_key(each.route)[: limits.ROLLOUT_ROUTE_CHARS_MAX]
-            rows[each.time_ms, key].append(each)
+    for count in () if rollout.plan.config else counted.routes:
+        is_exact = count.time_ms not in mixed_ms and not (count.is_proxied and is_apportioned)
+        if count.route and is_exact and _is_new_version(rollout, count.version) is not None:
+            key = route_key(count.route)[: limits.ROLLOUT_ROUTE_CHARS_MAX]
+            rows[count.time_ms, key].append(count)
     found: dict[int, dict[str, RouteCalls]] = defaultdict(dict)
     for (time_ms, key), some in rows.items():
-        new = [each for each in some if each.version == rollout.plan.to]
-        old = [each for each in some if each.version != rollout.plan.to]
+        new = [count for count in some if count.version == rollout.plan.to]
+        old = [count for count in some if count.version != rollout.plan.to]
         name = some[0].route[: limits.ROLLOUT_ROUTE_CHARS_MAX]
-        is_guessed = all(each.is_guessed for each in some)
+        is_guessed = all(count.is_guessed for count in some)
         found[time_ms][key] = RouteCalls(name, _of_route(new), _of_route(old), is_guessed)
     return found
 

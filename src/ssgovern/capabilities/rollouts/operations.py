@@ -76,10 +76,10 @@ class RolloutOperations:
         """Return the proposed rollouts of all namespaces that the caller may approve."""
         found = await self._ledger.changed_since("", self._service.runtime.wall_ms())
         return [
-            self._shown(each)
-            for each in found
-            if (reach is None or reach.matches(each.key))
-            and awaits_approval_by(each, self._caller, self._actor.allows)
+            self._shown(rollout)
+            for rollout in found
+            if (reach is None or reach.matches(rollout.key))
+            and awaits_approval_by(rollout, self._caller, self._actor.allows)
         ]
 
     async def start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> Rollout:
@@ -100,7 +100,7 @@ class RolloutOperations:
         guards.START.check(self._actor, changed_item(key, plan.config))
         if not plan.config:
             self._actor.check("write", key)
-        for other in filter(None, (each.rpartition("/")[0] for each in plan.fail_on)):
+        for other in filter(None, (alarm.rpartition("/")[0] for alarm in plan.fail_on)):
             self._actor.check("read", key._replace(service=other))
         last = None if found is None else found.rollout
         now_ms = service.runtime.wall_ms()

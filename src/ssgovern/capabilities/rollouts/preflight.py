@@ -98,7 +98,9 @@ def is_repeat(last: Rollout, plan: RolloutPlan, instances: Sequence[Instance]) -
         return last.plan == plan
     if last.state not in PROMOTED or not plan.to or last.plan.to != plan.to:
         return False
-    versions = {each.version for each in steering.serving(last, instances)} - {*last.marks.kept_out}
+    versions = {instance.version for instance in steering.serving(last, instances)} - {
+        *last.marks.kept_out
+    }
     if (hold := last.hold) and not hold.yielded_ms:
         versions &= {*hold.holds}
     return plan.to in versions and (not last.marks.is_tidy or versions == {plan.to})
@@ -116,7 +118,7 @@ async def survey(
     Returns whether a second person has already approved it.
     """
     plan, is_approved, instances = rollout.plan, False, ports.instances
-    running = [each for each in steering.serving(rollout, instances) if each.enabled]
+    running = [instance for instance in steering.serving(rollout, instances) if instance.enabled]
     if plan.config:
         if not running:
             raise NotFoundError(f"{rollout.service} has no healthy instance to try the item on")
@@ -127,18 +129,23 @@ async def survey(
         _survey_versions(rollout, last, instances, _take_over(rollout, stored, running))
         if ports.doubtful and not rollout.is_alone:
             raise RevisionConflictError(wording.doubtful_ports(ports.doubtful_named))
-        is_grpc = any(each.metadata.get("protocol", "").lower() == "grpc" for each in instances)
+        is_grpc = any(
+            instance.metadata.get("protocol", "").lower() == "grpc" for instance in instances
+        )
         rollout.setup = rollout.setup._replace(is_grpc=is_grpc)
         await _survey_callers(rollout, ports, stored, registry)
     if rollout.is_alone:
         # Only telemetry remembers a version that came without a rollout. It may be down too.
         with suppress(UnavailableError):
-            others = {each.version for each in instances} | {plan.to, *rollout.marks.kept_out}
+            others = {instance.version for instance in instances} | {
+                plan.to,
+                *rollout.marks.kept_out,
+            }
             recent = {*await observer.versions(rollout)} - others
             if recent.isdisjoint(old := rollout.fleet.old_versions):
                 rollout.fleet = rollout.fleet._replace(old_versions=sorted({*old, *recent}))
         return is_approved
-    if lanes := {each.metadata.get("lane", "") for each in instances} - {""}:
+    if lanes := {instance.metadata.get("lane", "") for instance in instances} - {""}:
         rollout.caution("lanes", ", ".join(sorted(lanes)[:_NAMED_MAX]))
     await _survey_counts(rollout, instances, registry, observer)
     if plan.fail_on:
@@ -159,12 +166,16 @@ def _take_over(
     if route is None:
         return running
     selects = rollout.hold.holds.__contains__ if rollout.hold else route.selects
-    served = {each.version for each in running if selects(each.version)}
-    if served == {rollout.plan.to} and any(each.version not in served for each in running):
+    served = {instance.version for instance in running if selects(instance.version)}
+    if served == {rollout.plan.to} and any(instance.version not in served for instance in running):
         raise RevisionConflictError(f"{rollout.plan.to} already gets the calls of {route.rule.id}")
     if not served:
         return running
-    return [each for each in running if selects(each.version) or each.version == rollout.plan.to]
+    return [
+        instance
+        for instance in running
+        if selects(instance.version) or instance.version == rollout.plan.to
+    ]
 
 
 async def survey_readers(
@@ -190,9 +201,9 @@ def _survey_versions(
         *(last.fleet.old_versions if last and has_won and not last.marks.is_tidy else ()),
     }
     # A version that has lost is the old one only if it alone serves.
-    serving = [each for each in running if each.version not in lost] or running
-    if old := [each for each in serving if each.version != to]:
-        versions, size = sorted({each.version for each in old}), count_processes(old)
+    serving = [instance for instance in running if instance.version not in lost] or running
+    if old := [instance for instance in serving if instance.version != to]:
+        versions, size = sorted({instance.version for instance in old}), count_processes(old)
         rollout.fleet = rollout.fleet._replace(old_versions=versions, old_instances=size)
         if lost.issuperset(versions):
             rollout.caution("rejected")
@@ -225,13 +236,15 @@ async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
     present = await items.get(name, group=group, masked=True)
     rollout.setup = rollout.setup._replace(new_config=trial.version, old_config=present.version)
     followers = (await items.followers(name, group=group)).subscribers
-    if rejecting := [each for each in followers if each.rejection]:
+    if rejecting := [follower for follower in followers if follower.rejection]:
         raise RevisionConflictError(
             f"{rejecting[0].client_name} at {rejecting[0].address} already rejects its version "
             f"of {name}: see `ss-govern config followers {name}"
             f"{place_options(rollout.namespace, rollout.group)}`"
         )
-    if (confirming := sum(bool(each.version) for each in followers)) < rollout.fleet.old_instances:
+    if (
+        confirming := sum(bool(follower.version) for follower in followers)
+    ) < rollout.fleet.old_instances:
         _warn(rollout, RolloutWarning(kind="unconfirmed", detail=str(confirming)))
     return bool(trial.approved_by) and trial.audience.labels == {AWAITING_ROLLOUT: rollout.service}
 
@@ -243,14 +256,16 @@ async def _survey_callers(
     registry: Registry,
 ) -> None:
     store, name = (RuleStore(registry, rollout.group), DocumentName.of_rollout(rollout.service))
-    if any(each.name == name and not each.is_of_rollout for each in stored):
+    if any(document.name == name and not document.is_of_rollout for document in stored):
         raise RevisionConflictError(
             f"the document {name.title} is reserved for rollouts: give yours another `part`"
         )
     if rollout.is_alone:
         return
-    documents = [each.document for each in stored if each.document and not each.is_of_rollout]
-    is_mixed = any(_mixes_versions(e) for each in documents for e in each.rules)
+    documents = [
+        document.document for document in stored if document.document and not document.is_of_rollout
+    ]
+    is_mixed = any(_mixes_versions(e) for document in documents for e in document.rules)
     rollout.setup = rollout.setup._replace(has_mixed_rule=is_mixed)
     share = percentages(rollout.plan.steps)[0]
     first = copy(rollout)
@@ -266,8 +281,8 @@ async def _survey_callers(
         raise InvalidArgumentError(f"the rollout's rule cannot be published: {reason}") from None
     unable = await unable_clients(store, checked.document)
     # A node follows a service for its ports, which are named below if a client has asked there.
-    clients = [each.client for each in unable if each.client.client_name != NODE_CLIENT_NAME]
-    named = [f"{each.client_name} at {each.address}" for each in clients]
+    clients = [client.client for client in unable if client.client.client_name != NODE_CLIENT_NAME]
+    named = [f"{subscriber.client_name} at {subscriber.address}" for subscriber in clients]
     subscribers = await registry.subscribers(rollout.service, group=rollout.group)
     await survey_gateways(rollout, store, subscribers.subscribers)
     if (position := subscribers.position) is not None:
@@ -277,14 +292,14 @@ async def _survey_callers(
         )
         # A busy node may not answer within the short wait.
         unconfirmed = {*subscribers.unconfirmed_ports, *delivery.unconfirmed_ports}
-        ports = [f"port {each}" for each in sorted(unconfirmed)]
+        ports = [f"port {port}" for port in sorted(unconfirmed)]
         in_dubbo = await _ports_of_consumers(service, ports, registry)
         documents = [checked.document, *documents]
         if in_dubbo and await _reaches_dubbo(rollout, service.instances, documents, registry):
             rollout.caution("dubbo", ", ".join(in_dubbo))
-            own = (each for each in service.instances if each.id not in service.places)
-            if any(is_of_dubbo(each.metadata) for each in own):
-                ports = [each for each in ports if each not in in_dubbo]
+            own = (instance for instance in service.instances if instance.id not in service.places)
+            if any(is_of_dubbo(instance.metadata) for instance in own):
+                ports = [port for port in ports if port not in in_dubbo]
             if not (named := [*ports, *named]):
                 # They are still recorded as callers, because they confirm no change.
                 named = in_dubbo
@@ -304,7 +319,7 @@ async def _ports_of_consumers(
     ports = {*own}
     for key in sorted({*service.places.values()}):
         found = await registry.subscribers(key.service, group=key.group)
-        ports |= {f"port {each}" for each in found.unconfirmed_ports}
+        ports |= {f"port {port}" for port in found.unconfirmed_ports}
     return sorted(ports & {"port nacos", "port zookeeper"})
 
 
@@ -315,7 +330,7 @@ async def _reaches_dubbo(
     registry: Registry,
 ) -> bool:
     """Whether Dubbo's consumers receive the rollout's rule, which is the first document."""
-    is_dubbo = any(is_of_dubbo(each.metadata) for each in instances)
+    is_dubbo = any(is_of_dubbo(instance.metadata) for instance in instances)
     if not is_dubbo or rollout.plan.by == "weights":
         return False
     if await lacks_interfaces(registry, rollout.service):
@@ -331,7 +346,11 @@ async def _reaches_dubbo(
 
 def _check_not_hidden(own: RuleDocument, others: Sequence[RuleDocument]) -> None:
     """Raise InvalidArgumentError if one of the user's routes would leave the rollout no calls."""
-    routes = [each for each in others if (each.service, each.kind) == (own.service, own.kind)]
+    routes = [
+        document
+        for document in others
+        if (document.service, document.kind) == (own.service, own.kind)
+    ]
     for rule, before in hidden_rules([own, *routes]):
         if rule.document == own.title and before.document != own.title:
             raise InvalidArgumentError(
@@ -345,7 +364,7 @@ def _mixes_versions(rule: Rule) -> bool:
     """Whether a rule sends calls to instances of both versions, which a proxy counts together."""
     if not isinstance(rule, RouteRule):
         return False
-    return any("version" not in dict(to) for to in [each.to for each in rule.split] or [rule.to])
+    return any("version" not in dict(to) for to in [side.to for side in rule.split] or [rule.to])
 
 
 async def _survey_counts(
@@ -362,16 +381,18 @@ async def _survey_counts(
         raise failure from None
     is_proxied, has_calls = any(e.is_proxied for e in counts), any(map(has_incoming_calls, counts))
     rollout.evidence = rollout.evidence._replace(is_proxied=is_proxied, has_calls=has_calls)
-    if any(each.whole for each in counts):
+    if any(interval.whole for interval in counts):
         rollout.caution("apportioned")
     if has_calls:
         return
     subscribers = (await registry.subscribers(rollout.service, group=rollout.group)).subscribers
-    callers = [each for each in subscribers if each.client_name != NODE_CLIENT_NAME]
+    callers = [
+        subscriber for subscriber in subscribers if subscriber.client_name != NODE_CLIENT_NAME
+    ]
     has_callers = bool(callers) or any(e.kind == "callers" for e in rollout.setup.warnings)
     rollout.setup = rollout.setup._replace(has_callers=has_callers)
     rollout.evidence = rollout.evidence._replace(is_worker=not has_callers)
-    if not any(each.old.total for each in counts):
+    if not any(interval.old.total for interval in counts):
         _warn(rollout, RolloutWarning(kind="no-calls"))
     if nameless := [e.address for e in callers if e.client_name.startswith(_NO_NAME)]:
         rollout.caution("nameless", ", ".join(nameless[:_NAMED_MAX]))
@@ -384,7 +405,7 @@ async def _survey_alarms(rollout: Rollout, registry: Registry, observer: Observe
         for service, alarm in alarms_named(name, rollout.service):
             stored = await store.stored(service, EVERY_SERVICE)
             documents = [e.document for e in stored if e.document and e.name.kind == "alarm"]
-            known = [rule.name for each in documents for rule in each.rules if rule.on]
+            known = [rule.name for document in documents for rule in document.rules if rule.on]
             if alarm in known:
                 break
         else:

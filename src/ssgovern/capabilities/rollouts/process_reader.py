@@ -54,7 +54,7 @@ class ProcessReader:
             self._through_ms = until_ms
         new, old = [], []
         for (name, version), series in [*self._series.items()]:
-            last_ms = max((each[-1][0] for each in series.values()), default=0)
+            last_ms = max((points[-1][0] for points in series.values()), default=0)
             if last_ms < oldest_ms:
                 del self._series[name, version]
                 self._limits.pop(name, None)
@@ -75,10 +75,10 @@ class ProcessReader:
             rollout.namespace, rollout.service, self._through_ms, until_ms, side="callee"
         )
         called = {
-            (point.time_ms // _STEP_MS * _STEP_MS, each.name): each.version
-            for each in calls
-            for point in each.points
-            if point.calls and each.version
+            (point.time_ms // _STEP_MS * _STEP_MS, line.name): line.version
+            for line in calls
+            for point in line.points
+            if point.calls and line.version
         }
         pythons = {e.instance: e.machine for e in samples if e.name.startswith("cpython.")}
         free = await self._free_bytes(query, Counter(pythons.values())) if pythons else {}
@@ -88,7 +88,7 @@ class ProcessReader:
             if version := called.get((time_ms, instance)):
                 self._versions[instance] = version
             version = self._versions.get(instance, roster.versions.get(instance))
-            is_java = any("jvm." in each for each in readings)
+            is_java = any("jvm." in reading for reading in readings)
             if version is None or instance in roster.outsiders or not (is_java or name in pythons):
                 continue
             series = self._series.setdefault((name, version), {})
@@ -106,7 +106,7 @@ class ProcessReader:
         self, query: SampleSeriesQuery, processes: Counter[str]
     ) -> dict[str, float]:
         """Return for each machine or container how much each of its processes can still grow."""
-        names = [f"{kind}.{each}" for kind in _MEMORIES for each in ("limit", "usage")]
+        names = [f"{kind}.{suffix}" for kind in _MEMORIES for suffix in ("limit", "usage")]
         samples = await self._ask(query.focused(names=names, machines=[*processes]))
         last = {(e.machine, e.name): e.points[-1][1] for e in samples if not e.labels}
         return {
@@ -123,9 +123,9 @@ class ProcessReader:
 def _readings(samples: Sequence[SampleSeries]) -> list[tuple[tuple[int, str], Readings]]:
     """Group samples by time and process, oldest first."""
     groups = defaultdict(list)
-    for each in samples:
-        for time_ms, mean, most in each.points:
+    for sample in samples:
+        for time_ms, mean, most in sample.points:
             # A mean would show one collection's jump as two rises.
-            value = most if ".memory." in each.name else mean
-            groups[time_ms, each.instance].append((each.name, each.labels, value))
+            value = most if ".memory." in sample.name else mean
+            groups[time_ms, sample.instance].append((sample.name, sample.labels, value))
     return [(key, readings_of(groups[key])) for key in sorted(groups)]

@@ -35,7 +35,7 @@ class ReaderWatch:
         """Add the complete intervals. If this is cancelled, the next call goes on from there."""
         known, complete_ms = self.of(rollout), aligned(now_ms - limits.ROLLOUT_LAG_MS)
         # The first try may have harmed a reader, so the second has the same baseline.
-        first_ms = aligned(next(each.time_ms for each in rollout.events if each.percent == ALL))
+        first_ms = aligned(next(event.time_ms for event in rollout.events if event.percent == ALL))
         if complete_ms < first_ms:
             return
         readers = rollout.setup.readers

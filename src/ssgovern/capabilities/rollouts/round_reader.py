@@ -112,7 +112,11 @@ class RoundReader:
         """Read the team's route documents if they have changed, and return whether they have."""
         store, self._listed_ms = RuleStore(registry, key.group), self._wall_ms()
         listed = await store.listed(key.service)
-        listed = [each for each in listed if each.name.kind == "route" and not each.is_of_rollout]
+        listed = [
+            document
+            for document in listed
+            if document.name.kind == "route" and not document.is_of_rollout
+        ]
         if listed == self._listed:
             return False
         self._listed, self._routes = listed, await store.read(listed)
@@ -190,7 +194,7 @@ class RoundReader:
                 return _laggards(delivery)
         if rollout.marks.cohort and read.config.newest is not None:
             followers = (await items.followers(name, group=group)).subscribers
-            versions = {each.version for each in followers if each.version}
+            versions = {follower.version for follower in followers if follower.version}
             if versions and read.config.newest.version not in versions:
                 return Wait(WaitKind.COHORT, ", ".join(rollout.marks.cohort[:_NAMED_MAX]))
         if not rollout.plan.config:
@@ -232,7 +236,7 @@ class RoundReader:
             return []
         shifted_ms = next((e.time_ms for e in rollout.events if e.percent), self._wall_ms())
         # Only calls of the new version are a reason to search further than the baseline's length.
-        is_deployed = any(each.new.total for each in history)
+        is_deployed = any(interval.new.total for interval in history)
         reach_ms = limits.ROLLOUT_HISTORY_MS if is_deployed else limits.ROLLOUT_BASELINE_MS
         is_all = len(history) * limits.ROLLOUT_INTERVAL_MS >= reach_ms
         if (found := baseline.before_change(history, is_all=is_all)) is not None:
@@ -248,7 +252,7 @@ class RoundReader:
             return None
         if rollout.plan.config:
             # The cohort had the item's old version too.
-            read = [each._replace(new=Calls(), old=each.of_both()) for each in read]
+            read = [interval._replace(new=Calls(), old=interval.of_both()) for interval in read]
         history[:0], self._blind = read, ""
         return None
 
@@ -264,7 +268,9 @@ class RoundReader:
                 e.client_name != NODE_CLIENT_NAME for e in followers.subscribers
             )
             # Only name the program: its objection may quote what the rollout's readers may not see.
-            if rejecting := [each for each in followers.subscribers if each.rejection]:
+            if rejecting := [
+                subscriber for subscriber in followers.subscribers if subscriber.rejection
+            ]:
                 return "rejected", f"{rejecting[0].client_name} at {rejecting[0].address}"
         if not rollout.plan.fail_on:
             self._doubtful = None
@@ -285,6 +291,6 @@ def _steered_item(rollout: Rollout) -> str:
 
 def _laggards(delivery: Delivery) -> Wait:
     callers = (*delivery.rejected, *delivery.lacking)
-    names = [f"{each.client_name} at {each.address}" for each in callers]
-    names += (f"node {each}" for each in delivery.unanswered)
+    names = [f"{caller.client_name} at {caller.address}" for caller in callers]
+    names += (f"node {node_id}" for node_id in delivery.unanswered)
     return Wait(WaitKind.CALLERS, ", ".join([*names[:_NAMED_MAX], *delivery.explain_doubts()]))

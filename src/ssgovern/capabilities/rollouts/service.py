@@ -76,7 +76,7 @@ class RolloutService:
                     if topic not in tasks and self._is_mine(topic):
                         tasks[topic] = group.create_task(self._drive_one(topic), name="rollout")
                 started = versions.look(self.runtime.wall_ms())
-                deployments.noticed += (each for each in started if self._leads(each[0]))
+                deployments.noticed += (entry for entry in started if self._leads(entry[0]))
                 if judging is None or judging.done():
                     items = [e.service for e in self._ledgers(DEPLOYMENTS) if self._is_mine(e)]
                     searches = deployments.is_search_due and self._leads(_SEARCH)

@@ -112,11 +112,11 @@ def route_rows(rollout: Rollout, language: Language = "en") -> list[list[str]]:
     names = wording.new_name(rollout, language), wording.old_name(rollout, language)
     return [
         [
-            *(route.name if each is route.new else "", name, str(each.calls)),
-            *(str(each.bad(signal.name)) for signal in signals.OUTCOMES),
+            *(route.name if total is route.new else "", name, str(total.calls)),
+            *(str(total.bad(signal.name)) for signal in signals.OUTCOMES),
         ]
         for route in sorted(_routes(rollout), key=rank, reverse=True)[:_SHOWN_MAX]
-        for name, each in zip(names, (route.new, route.old), strict=True)
+        for name, total in zip(names, (route.new, route.old), strict=True)
     ]
 
 
@@ -141,18 +141,23 @@ def _notes(rollout: Rollout, language: Language) -> list[str]:
     tally, comma = rollout.tally, COMMA.of(language)
     unseen = [
         _TEXTS["route"].of(language).format(name=e.name, new=e.new.calls, old=e.old.calls)
-        for e in sorted(_routes(rollout), key=lambda each: (each.new.calls, -each.old.calls))
+        for e in sorted(_routes(rollout), key=lambda route: (route.new.calls, -route.old.calls))
         if e.new.calls < _HARDLY_CALLS
     ]
     has_only_logs = rollout.evidence.is_worker and not tally.new.calls
-    withdrawals = (each for each in rollout.events if each.state == "withdrawn" or each.sign)
+    withdrawals = (event for event in rollout.events if event.state == "withdrawn" or event.sign)
     strike = next(
-        (each for each in withdrawals if each.cause != "unjudged" and not each.caller), None
+        (
+            withdrawal
+            for withdrawal in withdrawals
+            if withdrawal.cause != "unjudged" and not withdrawal.caller
+        ),
+        None,
     )
     callers = rollout.caller_watch.worse if rollout.caller_watch else []
     details = {
         "critical": wording.alarm_names(rollout.evidence.critical, language),
-        "callers": _listed([wording.caller_name(each, language) for each in callers], language),
+        "callers": _listed([wording.caller_name(caller, language) for caller in callers], language),
         "ignored-callers": comma.join(rollout.plan.ignore_callers),
         "struck": strike and wording.event(rollout, strike, language),
         "worse": _listed([*_worse(rollout, language)], language),
@@ -161,33 +166,33 @@ def _notes(rollout: Rollout, language: Language) -> list[str]:
         "many-routes": tally.has_more_routes,
         "only-logs": has_only_logs,
         "ignored": comma.join(rollout.plan.ignore),
-        "forced": any(each.cause == "promoted" for each in rollout.events),
+        "forced": any(event.cause == "promoted" for event in rollout.events),
         "at-start": rollout.plan.config,
         "never": True,
     }
     names = {"new": wording.new_name(rollout, language), "service": rollout.service}
-    gaps = [each for each in _GAPS if each in rollout.report.cautions]
+    gaps = [gap for gap in _GAPS if gap in rollout.report.cautions]
     sentences = [wording.caveat(rollout, tally.new.summary(), language)]
-    sentences += [wording.warning(rollout, each, language) for each in gaps]
+    sentences += [wording.warning(rollout, gap, language) for gap in gaps]
     sentences.append(wording.readers(rollout, language))
     return [
-        *(_sentence(each, language) for each in sentences if each),
+        *(_sentence(sentence, language) for sentence in sentences if sentence),
         *(_TEXTS[k].of(language).format(detail=e, **names) for k, e in details.items() if e),
     ]
 
 
 def _routes(rollout: Rollout) -> list[RouteSum]:
-    return [each for key, each in rollout.tally.routes.items() if key]
+    return [route for key, route in rollout.tally.routes.items() if key]
 
 
 def _worse(rollout: Rollout, language: Language) -> Iterator[str]:
     """Describe the differences that chance hardly explains, but that stayed below a threshold."""
     tally = rollout.tally
     rows: list[tuple[str, CallSum, CallSum]] = [("", tally.new, tally.old)]
-    rows += [(each.name, each.new, each.old) for each in _routes(rollout)]
+    rows += [(route.name, route.new, route.old) for route in _routes(rollout)]
     for name, *sums in rows:
         for signal in signals.OUTCOMES if name else signals.SIGNALS:
-            new, old = (signals.Side(each.calls, 1, each.bad(signal.name)) for each in sums)
+            new, old = (signals.Side(total.calls, 1, total.bad(signal.name)) for total in sums)
             if not (new.calls and old.calls):
                 continue
             odds = signal.tolerated * new.calls / old.calls

@@ -15,7 +15,7 @@ WaitCategory = Literal[
 A long wait counts as a stall, unless its category is `approval`, `instances` or `time`.
 """
 _CATEGORIES: dict[str, WaitCategory] = {
-    each.upper() or "NONE": each for each in get_args(WaitCategory)
+    category.upper() or "NONE": category for category in get_args(WaitCategory)
 }
 _CATEGORIES["ROUTE_DOUBT"] = "doubt"
 """By the name of a kind. All other kinds are in `calls`."""

@@ -118,7 +118,7 @@ _CAUSES: dict[Cause, Text] = {
     "hold": Text("put on hold", "已暂停"),
     "resumed": Text("resumed", "已继续"),
 }
-_FINDINGS = FINDINGS | {each.name: each.finding for each in RESOURCE_SIGNALS}
+_FINDINGS = FINDINGS | {signal.name: signal.finding for signal in RESOURCE_SIGNALS}
 _ON_ROUTE = Text(" on the route {}", "，路由是 {}")
 _LOST_ROUTE = Text(
     "{new} no longer serves the route {detail}, and answers more unknown paths with 4xx than {old}",
@@ -306,7 +306,7 @@ _WARNINGS = {
 
 def page_of(key: ServiceKey) -> str:
     """Return the console's page of a service's rollouts."""
-    return "/rollouts/" + "/".join(quote(each, safe="") for each in key)
+    return "/rollouts/" + "/".join(quote(part, safe="") for part in key)
 
 
 def state(rollout: Rollout | RolloutEvent, language: Language = "en") -> str:
@@ -327,7 +327,7 @@ def old_name(rollout: Rollout, language: Language = "en") -> str:
     if rollout.plan.config:
         return _item_version(rollout.setup.old_config, language)
     unnamed = Text("the old version", "旧版本").of(language)
-    return ", ".join(each or unnamed for each in rollout.fleet.old_versions) or unnamed
+    return ", ".join(version or unnamed for version in rollout.fleet.old_versions) or unnamed
 
 
 def _item_version(number: int, language: Language) -> str:
@@ -402,7 +402,7 @@ def time_left(rollout: Rollout, now_ms: int) -> str:
     end_ms = rollout.shifted_ms + 1000 * rollout.shortest_s + limits.ROLLOUT_LAG_MS
     step_ms = max(0, end_ms - now_ms)
     later = percentages(plan.steps[rollout.step + 1 :])
-    later_s = sum(plan.watch_s if each == ALL else plan.step_s for each in later)
+    later_s = sum(plan.watch_s if share == ALL else plan.step_s for share in later)
     later_s += 0 if rollout.is_alone or plan.config else plan.grace_s
     whole = f"at least {_span(step_ms + 1000 * later_s)} until the end"
     return f"{_span(step_ms)} left in this step, {whole}" if step_ms else whole
@@ -452,7 +452,9 @@ def change(rollout: Rollout, happened: RolloutEvent, language: Language = "en") 
 
 def warnings(rollout: Rollout, language: Language = "en") -> list[str]:
     """Word what limits a rollout, until its verdict."""
-    found: dict[str, str] = {each.kind: each.detail for each in rollout.setup.warnings}
+    found: dict[str, str] = {
+        rollout_warning.kind: rollout_warning.detail for rollout_warning in rollout.setup.warnings
+    }
     found |= rollout.report.cautions
     if "only-dubbo" in found:
         del found["callers"]
@@ -462,8 +464,8 @@ def warnings(rollout: Rollout, language: Language = "en") -> list[str]:
         found["alone"] = ""
     if rollout.evidence.is_worker:
         found["worker"] = ""
-    known = [] if rollout.is_decided else [each for each in _WARNINGS if each in found]
-    return [_filled(_WARNINGS[each], rollout, language, found[each]) for each in known]
+    known = [] if rollout.is_decided else [code for code in _WARNINGS if code in found]
+    return [_filled(_WARNINGS[code], rollout, language, found[code]) for code in known]
 
 
 def kept_out(rollout: Rollout, language: Language = "en") -> str:
@@ -492,7 +494,9 @@ def hold(rollout: Rollout, language: Language = "en") -> str:
 
 def readers(rollout: Rollout, language: Language = "en") -> str:
     """Name the other services that follow the item."""
-    watched = [each for each in rollout.setup.readers if each not in rollout.evidence.unwatched]
+    watched = [
+        reader for reader in rollout.setup.readers if reader not in rollout.evidence.unwatched
+    ]
     pairs = zip(_READERS, (watched, rollout.evidence.unwatched), strict=True)
     return SEMICOLON.of(language).join(e.of(language).format(", ".join(n)) for e, n in pairs if n)
 
@@ -507,7 +511,9 @@ def stall(rollout: Rollout, language: Language = "en") -> str:
     if rollout.awaits_alarm:
         text = Text("{} waits at {} because of a critical alarm", "{} 因严重告警停在了 {}")
         return text.of(language).format(name, share)
-    if rollout.awaits_callers and (harms := [each for each in rollout.events if each.caller]):
+    if rollout.awaits_callers and (
+        harms := [rollout_event for rollout_event in rollout.events if rollout_event.caller]
+    ):
         return change(rollout, harms[-1], language)
     if rollout.wait.kind.category in ("counts", "calls", "doubt"):
         text = Text("{} cannot be judged at {}", "{} 在 {} 时无法评判")
@@ -572,7 +578,7 @@ def counts(
     names = new_name(rollout, language), old_side(rollout, old, language)
     if is_shared:
         names = Text("The service", "整个服务").of(language), Text("before", "此前").of(language)
-    comma, colon, semicolon = (each.of(language) for each in (COMMA, COLON, SEMICOLON))
+    comma, colon, semicolon = (text.of(language) for text in (COMMA, COLON, SEMICOLON))
 
     def figures(e: CallSummary) -> str:
         failed = Text(
@@ -584,11 +590,11 @@ def counts(
         found += signal_counts(e, language)
         if signal in COUNTED and e.signs.get(signal):
             deciding = COUNTED[signal].of(language).format(e.signs[signal])
-            found = [deciding, *(each for each in found if each != deciding)]
+            found = [deciding, *(code for code in found if code != deciding)]
         return comma.join(found)
 
     sides = zip(names, (new, old), strict=True)
-    return semicolon.join(f"{name}{colon}{figures(each)}" for name, each in sides)
+    return semicolon.join(f"{name}{colon}{figures(summary)}" for name, summary in sides)
 
 
 def old_side(rollout: Rollout, old: CallSummary, language: Language = "en") -> str:

@@ -60,9 +60,11 @@ def key_id(digest: str) -> str:
 
 async def list_consumers(store: RuleStore, gateway: str) -> list[ConsumerRule]:
     """Return a gateway's consumers by name, including those that are off or have ended."""
-    parts = (each.document for each in await _parts(store, gateway) if each.document)
-    found = (rule for each in parts for rule in each.rules if isinstance(rule, ConsumerRule))
-    return sorted(found, key=lambda each: each.name)
+    parts = (document.document for document in await _parts(store, gateway) if document.document)
+    found = (
+        rule for document in parts for rule in document.rules if isinstance(rule, ConsumerRule)
+    )
+    return sorted(found, key=lambda rule: rule.name)
 
 
 async def edit_consumer(
@@ -83,7 +85,7 @@ async def edit_consumer(
             field = str(error.path[-1])
             raise InvalidArgumentError(f"{field}: {error.problem}", field=field) from None
         lines = [f"{field}: {flow(value)}" for field, value in head.items()]
-        lines += ["rules:", *(f"- {flow(each)}" for each in rules), ""]
+        lines += ["rules:", *(f"- {flow(rule)}" for rule in rules), ""]
         try:
             return name, await store.publish(
                 await store.check("\n".join(lines)),
@@ -100,8 +102,10 @@ async def edit_consumer(
 async def _parts(store: RuleStore, gateway: str, part: str = "") -> list[StoredDocument]:
     if part:
         found = await store.beside([DocumentName.from_title(f"{gateway}.consumer.{part}")])
-        return [each for each in found if each.name.kind == "consumer"]
-    listed = [each for each in await store.listed(gateway) if each.name.kind == "consumer"]
+        return [document for document in found if document.name.kind == "consumer"]
+    listed = [
+        document for document in await store.listed(gateway) if document.name.kind == "consumer"
+    ]
     if not listed:
         # The listing hides documents for which the right is missing; a read reports that.
         try:
@@ -117,21 +121,23 @@ def _written(stored: StoredDocument | None) -> list[_Plain]:
     if skipped := read_canonical(stored.version.compiled).skipped:
         raise InvalidArgumentError(f"{stored.name.title} needs a newer ss-govern: {skipped[0]}")
     rules = json.loads(stored.version.compiled)["rules"] or []
-    return [{"name": "", **each} | {"name": str(each["name"])} for each in rules]
+    return [{"name": "", **rule} | {"name": str(rule["name"])} for rule in rules]
 
 
 def _place(
     parts: Sequence[StoredDocument], gateway: str, edit: ConsumerEdit
 ) -> tuple[DocumentName, StoredDocument | None]:
     """Return the document that holds the consumer, or else one that has room for it."""
-    holders = [each for each in parts if any(e["name"] == edit.name for e in _written(each))]
+    holders = [
+        document for document in parts if any(e["name"] == edit.name for e in _written(document))
+    ]
     if holders and edit.action == "add":
         raise InvalidArgumentError(
             f"{edit.name} exists already: `ss-govern consumers add-key` makes another key",
             field="name",
         )
     if len(holders) > 1:
-        titles = " and ".join(each.name.title for each in holders)
+        titles = " and ".join(holder.name.title for holder in holders)
         raise InvalidArgumentError(
             f"{edit.name} is in {titles}: edit these documents", field="name"
         )
@@ -139,26 +145,28 @@ def _place(
         raise NotFoundError(f"{gateway} has no consumer {edit.name!r:.80}", name=edit.name)
     if edit.part and not holders:
         name = DocumentName(gateway, "consumer", edit.part)
-        return name, next((each for each in parts if each.name == name), None)
+        return name, next((document for document in parts if document.name == name), None)
     half = limits.RULE_DOCUMENT_BYTES_MAX // 2
     roomy = [e for e in parts if len(_written(e)) < _PER_PART and len(e.text.encode()) < half]
-    for each in holders or roomy:
-        return each.name, each
-    taken = {each.name.part for each in parts}
+    for holder in holders or roomy:
+        return holder.name, holder
+    taken = {document.name.part for document in parts}
     free = next(part for n in count(1) if (part := str(n) * (n > 1)) not in taken)
     return DocumentName(gateway, "consumer", free), None
 
 
 def _edited(rules: list[_Plain], edit: ConsumerEdit) -> list[_Plain]:
     if edit.action == "add":
-        more = {name: each for name, each in (("note", edit.note), ("until", edit.until)) if each}
+        more = {
+            name: value for name, value in (("note", edit.note), ("until", edit.until)) if value
+        }
         return [*rules, {"name": edit.name, "keys": [digest_of(edit.key)], **more}]
-    [rule] = [each for each in rules if each["name"] == edit.name]
+    [rule] = [consumer for consumer in rules if consumer["name"] == edit.name]
     keys = rule["keys"] if isinstance(rule["keys"], list) else [rule["keys"]]
     if edit.action == "add-key":
         rule["keys"] = [*keys, digest_of(edit.key)]
     elif edit.action == "revoke":
-        rule["keys"] = [each for each in keys if key_id(each) != edit.key]
+        rule["keys"] = [key for key in keys if key_id(key) != edit.key]
         if rule["keys"] == keys:
             # The error does not quote the id, which may be the key itself by mistake.
             known = ", ".join(map(key_id, keys)) or "none"

@@ -35,9 +35,9 @@ async def documents(registry: Registry) -> AsyncIterator[tuple[str, DocumentName
     """Yield the group and name of every document of rules in a client's namespace."""
     for group in await registry.configuration.groups():
         store = RuleStore(registry, group)
-        for each in await store.listed():
-            if store.group_of(each.name) == group:
-                yield group, each.name
+        for document in await store.listed():
+            if store.group_of(document.name) == group:
+                yield group, document.name
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
@@ -48,7 +48,9 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     for registry in visit.namespaces:
         for group in await registry.configuration.groups():
             store = RuleStore(registry, group)
-            stored = await store.read(it for it in await store.listed() if store.is_own(it.name))
+            stored = await store.read(
+                document for document in await store.listed() if store.is_own(document.name)
+            )
             survey = RuleSurvey(store, visit.now_ms / 1000.0)
             for findings in await for_each(stored, partial(_of_followers, store, survey)):
                 for finding in findings:
@@ -56,7 +58,11 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
             # A rollout reaches the callers without rules by disabling instances.
             stored = [document for document in stored if not document.is_of_rollout]
             for is_wide in False, True:
-                some = [it for it in stored if (it.name.service == EVERY_SERVICE) == is_wide]
+                some = [
+                    document
+                    for document in stored
+                    if (document.name.service == EVERY_SERVICE) == is_wide
+                ]
                 for finding in _unenforced(store, some, await survey.of_stored(some)):
                     yield finding
         async for finding in withheld(registry, visit.now_ms):
@@ -79,7 +85,11 @@ async def _of_followers(
     if name.kind == "entry":
         findings += unsafe_edges(where, stored.document, following)
     if name.kind == "consumer":
-        current = (it for it in following if it.connected and it.behind_s < REVOCATION_WAIT_S)
+        current = (
+            subscriber
+            for subscriber in following
+            if subscriber.connected and subscriber.behind_s < REVOCATION_WAIT_S
+        )
         if gateways := await gateways_except(store, name.service, current):
             who = counted(len(gateways), "gateway")
             problem = f"{who} stopped following {where}, and may accept revoked keys"
@@ -94,15 +104,23 @@ def unsafe_edges(
     where: str, document: RuleDocument | None, followers: Sequence[Subscriber]
 ) -> Iterator[Finding]:
     """Name the entries whose safety depends on something that one of their gateways lacks."""
-    gateways = [it for it in followers if any(f.startswith(GATEWAY_ID) for f in it.features)]
+    gateways = [
+        follower
+        for follower in followers
+        if any(f.startswith(GATEWAY_ID) for f in follower.features)
+    ]
     entries = [
-        it for it in (document.rules if document else ()) if isinstance(it, EntryRule) and it.on
+        rule
+        for rule in (document.rules if document else ())
+        if isinstance(rule, EntryRule) and rule.on
     ]
     for entry in entries:
         edits = entry.request_headers
         replaced = {f"header:{name}" for name in (*edits.remove, *dict(edits.set))}
-        leaked = {place for it in entry.branches for place in withheld_credentials(it)} - replaced
-        if leaked and any(WITHHOLDS_CREDENTIALS not in it.features for it in gateways):
+        leaked = {
+            place for rule in entry.branches for place in withheld_credentials(rule)
+        } - replaced
+        if leaked and any(WITHHOLDS_CREDENTIALS not in gateway.features for gateway in gateways):
             problem = f"a gateway sends users' credentials to a public host for {where}"
             remedy = (
                 "upgrade the gateway, which then withholds them. If that host needs them, first"
@@ -111,7 +129,7 @@ def unsafe_edges(
             detail = f"{entry.id}: {', '.join(sorted(leaked))}"
             yield Finding("credentials-leave", "warning", problem, remedy, detail)
         if (entry.allow or entry.deny) and any(
-            KNOWS_ITS_FRONT not in it.features for it in gateways
+            KNOWS_ITS_FRONT not in gateway.features for gateway in gateways
         ):
             problem = f"a gateway may not know its clients' addresses, which {where} checks"
             remedy = (
@@ -127,27 +145,30 @@ def _unenforced(
 ) -> list[Finding]:
     """Return advice on each rule that some process does not enforce."""
     # A document that every process enforces is not meant for Sentinel or Dubbo.
-    doubtful = {each.rule.partition("#")[0] for each in statuses if each.status != "enforced"}
+    doubtful = {status.rule.partition("#")[0] for status in statuses if status.status != "enforced"}
     findings = [
-        _dormant(store, each.name)
-        for each in stored
-        if each.name.title in doubtful and is_dormant(store.group, each.name, each.version.labels)
+        _dormant(store, document.name)
+        for document in stored
+        if document.name.title in doubtful
+        and is_dormant(store.group, document.name, document.version.labels)
     ]
-    for each in (each for each in statuses if each.is_faulty):
-        name = DocumentName.from_title(each.rule.partition("#")[0])
+    for status in (rule_status for rule_status in statuses if rule_status.is_faulty):
+        name = DocumentName.from_title(status.rule.partition("#")[0])
         where = f"{name.title} in {store.registry.namespace}/{store.group}"
-        if old := [it for it in each.shortfalls if it.cause in OF_OLD_STARTERS]:
+        if old := [
+            shortfall for shortfall in status.shortfalls if shortfall.cause in OF_OLD_STARTERS
+        ]:
             problem = f"a rule of {where} will begin to act when a Spring starter is upgraded"
             remedy = "check that you still want this rule, and then upgrade the starter."
-            detail = f"{each.rule}: {' '.join(map(str, old))}"
+            detail = f"{status.rule}: {' '.join(map(str, old))}"
             findings.append(Finding("rule-awaits-starter", "advice", problem, remedy, detail))
-            if len(old) == len(each.shortfalls):
+            if len(old) == len(status.shortfalls):
                 continue
-        words = "not enforced everywhere" if each.status == "unknown" else each.words
+        words = "not enforced everywhere" if status.status == "unknown" else status.words
         place = place_options(store.registry.namespace, store.group)
         command = f"ss-govern rules followers '{name.service}'{place}"
         remedy = f"follow the advice above, and check with `{command}`."
-        detail = f"{each.rule}: {' '.join(map(str, each.shortfalls))}"
+        detail = f"{status.rule}: {' '.join(map(str, status.shortfalls))}"
         problem = f"a rule of {where} is {words}"
         findings.append(Finding("rule-not-enforced", "advice", problem, remedy, detail))
     return findings
@@ -173,12 +194,14 @@ def no_gateway(namespace: str, group: str, name: DocumentName) -> Finding:
 async def withheld(registry: Registry, now_ms: int) -> AsyncIterator[Finding]:
     """Warn of the rules that a namesake keeps from Sentinel or Dubbo, in a client's namespace."""
     by_name: dict[str, list[ServiceKey]] = {}
-    for each in await registry.services():
-        by_name.setdefault(each.service, []).append(each.key)
+    for summary in await registry.services():
+        by_name.setdefault(summary.service, []).append(summary.key)
     shared = {name: keys for name, keys in by_name.items() if len(keys) > 1}
     for group in sorted({key.group for keys in shared.values() for key in keys} - {DEFAULT_GROUP}):
         store = RuleStore(registry, group)
-        for service in sorted({each.name.service for each in await store.listed()} & {*shared}):
+        for service in sorted(
+            {document.name.service for document in await store.listed()} & {*shared}
+        ):
             if not await has_namesake(registry, shared[service]):
                 continue
             survey = RuleSurvey(store, now_ms / 1000.0)
@@ -188,6 +211,6 @@ async def withheld(registry: Registry, now_ms: int) -> AsyncIterator[Finding]:
             ]
             if lapsed:
                 where = f"{service} in {registry.namespace}/{group}"
-                groups = ", ".join(each.group for each in shared[service])
+                groups = ", ".join(key.group for key in shared[service])
                 finding = found("rules-withheld", "warning", where=where, groups=groups)
                 yield replace(finding, subject=where, detail=", ".join(lapsed))

@@ -66,7 +66,7 @@ def request_from(
     rpc = rpc.removeprefix("/")
 
     def pairs(header: str, separator: str) -> dict[str, str]:
-        parts = (each.partition("=") for each in reversed(lowered.get(header, "").split(separator)))
+        parts = (part.partition("=") for part in reversed(lowered.get(header, "").split(separator)))
         return {name.strip(): value.strip() for name, equals, value in parts if equals}
 
     return PlainRequest(
@@ -98,9 +98,9 @@ def _explain_outside(rules: model.RuleSet, host: str, request: PlainRequest) -> 
     rules = replace(rules, calls=(*rules.calls, model.CallRule(retry=NO_RETRY)))
     steps, result = _explain(rules, host, request, None)
     kept = (
-        each
-        for each in steps
-        if each.step in ("switch", "limit", "attempt") or (each.rule and each.step != "balance")
+        step
+        for step in steps
+        if step.step in ("switch", "limit", "attempt") or (step.rule and step.step != "balance")
     )
     return Explanation(tuple(kept), f"{result} ({host} is an outside host)")
 
@@ -122,7 +122,7 @@ def _explain(
     steps += _call_steps(decision.call)
     steps += limit_steps("callee", service, decision.callee_limits)
     steps += _further_steps(steps, rules)
-    reached = _ids(each for way in decision.ways for each in way.instances)
+    reached = _ids(instance for way in decision.ways for instance in way.instances)
     failing = sum(way.share for way in decision.ways if not way.instances)
     closed = [e for e in (*decision.caller_limits, *decision.callee_limits) if e.concurrency == 0]
     if closed:
@@ -135,14 +135,16 @@ def _explain(
     else:
         result = f"the call fails: no instance of {service} may receive it"
         breakers = decision.breakers.values()
-        if rescue := next((each for each in breakers if each.fallback or each.answer), None):
+        if rescue := next(
+            (breaker for breaker in breakers if breaker.fallback or breaker.answer), None
+        ):
             result += f", and the caller gets {_instead(rescue)}"
     return Explanation(tuple(steps), result)
 
 
 def _further_steps(steps: Sequence[ExplainedStep], rules: model.RuleSet) -> list[ExplainedStep]:
     """Name the fields of the deciding rules for which the steps have no words of their own."""
-    declared, places = declared_fields(), {each.rule: each.step for each in steps}
+    declared, places = declared_fields(), {step.rule: step.step for step in steps}
     return [
         ExplainedStep(
             places[rule.id],
@@ -218,7 +220,7 @@ def _members_step(decision: RuleDecision, rules: model.RuleSet) -> ExplainedStep
         outcome += f", because {decision.lane} has none"
     if decision.in_scope and not decision.in_scope[0].available:
         outcome = "no instance is healthy, so the unhealthy ones are tried"
-    rule = next((each.id for each in rules.lanes if each.name == decision.lane), "")
+    rule = next((lane.id for lane in rules.lanes if lane.name == decision.lane), "")
     return ExplainedStep("members", outcome, rule, _ids(decision.in_scope))
 
 
@@ -258,7 +260,9 @@ def _call_steps(call: model.CallRule | None) -> Iterator[ExplainedStep]:
     if call.attempt_timeout_s:
         parts.append(f"each attempt within {_duration(call.attempt_timeout_s)}")
     # The timeout of the whole call leaves no time for a retry.
-    causes = [each for each in retry.on if each != "timeout" or call.attempt_timeout_s]
+    causes = [
+        condition for condition in retry.on if condition != "timeout" or call.attempt_timeout_s
+    ]
     again = f"up to {retry.attempts} attempts on {' '.join(causes)} for {' '.join(retry.methods)}"
     parts.append(again if retry.attempts > 1 and causes else "no retry")
     yield ExplainedStep("attempt", ", ".join(parts), rule)
@@ -270,7 +274,7 @@ def _instead(rule: model.SwitchRule | model.BreakerRule) -> str:
 
 
 def _ids(instances: Iterable[Instance]) -> tuple[str, ...]:
-    return tuple(sorted({each.id for each in instances}))
+    return tuple(sorted({instance.id for instance in instances}))
 
 
 def _some(ids: Sequence[str], most: int = 5) -> str:

@@ -49,14 +49,14 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
         ]
         if not tried or re.fullmatch(meaning.MISLEADING, path):
             return _answered([], "entry", _AMBIGUOUS)
-    at = next((n for n, each in enumerate(tried) if _fits(each.match, outside)), len(tried))
-    guards = [(meaning.guard_of(each), each.answer) for each in tried[: at + 1]]
+    at = next((n for n, rule in enumerate(tried) if _fits(rule.match, outside)), len(tried))
+    guards = [(meaning.guard_of(rule), rule.answer) for rule in tried[: at + 1]]
     for number, earlier in enumerate(tried[:at]):
         is_passed = meaning.is_barrier(earlier) and len({*guards[number:]}) > 1
         if is_passed and _fits(meaning.lookalikes(meaning.encoded(earlier.match)), outside):
             return _answered([], "entry", _AMBIGUOUS, earlier.id)
     if at == len(tried):
-        others = sorted({each for entry in rules.entries for each in entry.hosts} - {host})
+        others = sorted({pattern for entry in rules.entries for pattern in entry.hosts} - {host})
         hint = f"; other entries are for {', '.join(others[:5])}" if others else ""
         return _answered([], "entry", f"the gateway answers 404: no entry matches{hint}")
     entry = tried[at]
@@ -106,14 +106,14 @@ def explain_forwarding(
     # The callee applies its own limits, so the gateway's gaps do not concern them.
     own = (r for k in kinds for r in getattr(rules, k) if getattr(r, "at", "") != "callee")
     gaps = {rule.id: list(gaps_of(rule, "gateway")) for rule in own}
-    skipped = {name for name, found in gaps.items() if any(each.skips_rule for each in found)}
+    skipped = {name for name, found in gaps.items() if any(gap.skips_rule for gap in found)}
     kept = {k: tuple(r for r in getattr(rules, k) if r.id not in skipped) for k in kinds}
     kept["limits"] = tuple(
         replace(r, at="caller") if r.at == "gateway" else r for r in kept["limits"]
     )
     obeyed = replace(rules, **kept)  # type: ignore[arg-type]
     steps, result = explain(obeyed, entrance.service, entrance.request, instances)
-    named = skipped | {each.rule for each in steps}
+    named = skipped | {step.rule for step in steps}
     notes = [
         ExplainedStep("gateway", f"cannot obey {gap}", name)
         for name, found in gaps.items()
@@ -125,7 +125,7 @@ def explain_forwarding(
 def _forwarding(entry: EntryRule) -> Iterator[tuple[str, str]]:
     if entry.body_bytes_max:
         yield "body", f"at most {entry.body_bytes_max:,} bytes; a larger one gets 413"
-    if total := sum(each.weight for each in entry.sides):
+    if total := sum(side.weight for side in entry.sides):
         pairs = zip(entry.sides, entry.branches, strict=True)
         shares = ", ".join(f"{100 * side.weight / total:.4g}% to {e.target}" for side, e in pairs)
         yield "weights", f"{shares}; the next steps follow the largest share"
@@ -145,17 +145,17 @@ def _location(entry: EntryRule, redirect: Redirection, host: str, path: str) -> 
         port = f":{redirect.port}" * bool(redirect.port)
         to = f"{redirect.scheme}{':' * bool(redirect.scheme)}//{host}{port}{to}"
     parts = {"?": meaning.filled_query(redirect.query, entry, path), "#": redirect.fragment}
-    return to + "".join(mark + each for mark, each in parts.items() if each)
+    return to + "".join(mark + part for mark, part in parts.items() if part)
 
 
 def _normal(path: str) -> str:
     """Return a path as Envoy normalises it."""
-    path = _UNRESERVED.sub(lambda each: unquote(each[0]), quote(path, "/%;:@!$&'()*+,=\\[]"))
+    path = _UNRESERVED.sub(lambda match: unquote(match[0]), quote(path, "/%;:@!$&'()*+,=\\[]"))
     kept: list[str] = []
     path = re.sub(r"(/\.\.?);[^/]*", r"\1", path.replace("\\", "/"))
     *segments, last = path.split("/")[1:]
-    for each in (*segments, last, *[""] * (last in (".", ".."))):
-        kept = kept[:-1] if each == ".." else kept if each == "." else [*kept, each]
+    for segment in (*segments, last, *[""] * (last in (".", ".."))):
+        kept = kept[:-1] if segment == ".." else kept if segment == "." else [*kept, segment]
     return re.sub("//+", "/", "/" + "/".join(kept))
 
 

@@ -24,7 +24,7 @@ async def gateways_except(
     store: RuleStore, gateway: str, followers: Iterable[Subscriber]
 ) -> list[str]:
     """Name the recorded gateways that are not among `followers`."""
-    features = {feature for each in followers for feature in each.features}
+    features = {feature for follower in followers for feature in follower.features}
     records = await store.registry.get(gateway_records(store.group, gateway), group=GATEWAYS_GROUP)
     return [f"{e.address} (id {e.id})" for e in records if GATEWAY_ID + e.id not in features]
 
@@ -60,12 +60,14 @@ async def _unconfirmed(store: RuleStore, name: DocumentName) -> list[str]:
     delivery = await items.wait_applied(name.item, group=group, timeout=_ROUND_S, deleted_too=True)
     after = (await items.followers(name.item, group=group)).subscribers
     # The wait is evidence only about the clients that were connected throughout.
-    lacking = {each.session_id: each for each in (*delivery.lacking, *delivery.rejected)}
+    lacking = {
+        subscriber.session_id: subscriber for subscriber in (*delivery.lacking, *delivery.rejected)
+    }
     confirmed = [e for e in after if e.connected and e.session_id in before - lacking.keys()]
     names = await gateways_except(store, name.service, confirmed)
     if names or delivery.complete:
         return names
     # A gateway that has not yet registered has no record.
-    names = [f"{each.client_name} at {each.address}" for each in lacking.values()]
+    names = [f"{subscriber.client_name} at {subscriber.address}" for subscriber in lacking.values()]
     doubts = [f"any gateway ({reason})" for reason in delivery.explain_doubts()]
     return names or doubts or ["the gateways at a node that did not answer"]

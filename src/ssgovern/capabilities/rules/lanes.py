@@ -27,9 +27,11 @@ class LaneLabels:
         if not 0 <= now_s - self._read_s < _FRESH_S:
             store = RuleStore(registry, DEFAULT_GROUP)
             listed = [
-                each for each in await store.listed(EVERY_SERVICE) if each.name.kind == "lane"
+                document
+                for document in await store.listed(EVERY_SERVICE)
+                if document.name.kind == "lane"
             ]
-            documents = filter(None, (each.document for each in await store.read(listed)))
+            documents = filter(None, (document.document for document in await store.read(listed)))
             self._lanes, self._read_s = rules_for(EVERY_SERVICE, documents, now_s).lanes, now_s
 
     @property

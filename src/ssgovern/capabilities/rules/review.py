@@ -56,7 +56,7 @@ async def review(
     for change in changes:
         if lost := await _lost_in_sentinel(context, change):
             yield ChangeWarning("lost-in-sentinel", lost, change.key.service)
-    for group in dict.fromkeys(each.key.group for each in changes):
+    for group in dict.fromkeys(item_change.key.group for item_change in changes):
         changed = {e.key.service: _document(e.after) for e in changes if e.key.group == group}
         around, documents = _Surroundings(context, group), [*filter(None, changed.values())]
         others = await around.related(documents, but=[*changed])
@@ -97,7 +97,10 @@ async def _of_gateway(
     def allows(right: str, item: str) -> bool:
         return context.allows(right, gateway._replace(service=item))
 
-    store, items = RuleStore(context.registry, gateway.group), {it.key.service for it in changes}
+    store, items = (
+        RuleStore(context.registry, gateway.group),
+        {item_change.key.service for item_change in changes},
+    )
     is_publisher = all(allows("config-publish", item) for item in items)
     siblings = [
         listed
@@ -111,7 +114,10 @@ async def _of_gateway(
     for change in changes:
         for hazard in await _revived_keys(context, change, before):
             yield hazard.warning(needs_acceptance=not change.is_published)
-    if sum(len(it.rules) for it in after if it.kind == "entry") > _COMPARED_INLINE_MAX:
+    if (
+        sum(len(document.rules) for document in after if document.kind == "entry")
+        > _COMPARED_INLINE_MAX
+    ):
         exposed = await context.workers.do(
             context.reader, harm.exposures, before, after, context.now_s
         )
@@ -149,16 +155,16 @@ async def _lost_in_sentinel(context: ReviewContext, change: ItemChange) -> str:
     if not (before and after and after.kind in ("limit", "breaker", "switch")):
         return ""
     ended = _in_sentinel(before, context.now_s) - _in_sentinel(after, context.now_s)
-    if not any(each.id in ended and each.in_force(context.now_s) for each in after.rules):
+    if not any(rule.id in ended and rule.in_force(context.now_s) for rule in after.rules):
         return ""
     store = RuleStore(context.registry, change.key.group)
     survey = RuleSurvey(store, context.now_s, partial(context.allows, "read"))
     return ". ".join(
-        f"this ends {status.rule} in {each.named}, because Sentinel cannot express the new rule:"
-        f" {each.detail}"
+        f"this ends {status.rule} in {shortfall.named},"
+        f" because Sentinel cannot express the new rule: {shortfall.detail}"
         for status in await survey.of_documents([after])
-        for each in status.shortfalls
-        if status.rule in ended and each.cause == "not-for-sentinel"
+        for shortfall in status.shortfalls
+        if status.rule in ended and shortfall.cause == "not-for-sentinel"
     )
 
 
@@ -166,7 +172,7 @@ def _in_sentinel(document: RuleDocument, now_s: float) -> set[str]:
     """Return the ids of the rules that Sentinel can express."""
     rules = rules_for(document.service, [document], now_s)
     evidence = ServiceEvidence(service=document.service, rules=rules)
-    return {each.id for each in document.rules if offer_of(each, evidence).suffixes}
+    return {rule.id for rule in document.rules if offer_of(rule, evidence).suffixes}
 
 
 class _Surroundings:
@@ -182,36 +188,38 @@ class _Surroundings:
     ) -> list[RuleDocument]:
         """Return the stored documents with which these are compared, except some items."""
         store = RuleStore(self._registry, self._group)
-        wanted = dict.fromkeys(place for each in documents for place in hazards.compared_with(each))
+        wanted = dict.fromkeys(
+            place for document in documents for place in hazards.compared_with(document)
+        )
         listed = await store.listed(*(service for service, _ in wanted)) if wanted else []
         visible = (
-            each
-            for each in listed
-            if each.name[:2] in wanted and each.name.item not in but
-            if self._allows("config-read", each.name.item, store.group_of(each.name))
+            document
+            for document in listed
+            if document.name[:2] in wanted and document.name.item not in but
+            if self._allows("config-read", document.name.item, store.group_of(document.name))
         )
-        return [each.document for each in await store.read(visible) if each.document]
+        return [document.document for document in await store.read(visible) if document.document]
 
     async def mismatches(self, document: RuleDocument) -> AsyncIterator[tuple[str, str]]:
         """Yield the names and labels in a document that fit nothing that runs."""
         service, now_s = document.service, self._context.now_s
         selects = warnings.selects_instances(document, now_s)
-        entries = [each for each in document.rules if isinstance(each, EntryRule)]
+        entries = [rule for rule in document.rules if isinstance(rule, EntryRule)]
         for name in warnings.forwarded_to(document) if document.kind == "entry" else [service]:
             if name == EVERY_SERVICE or not self._allows("read", name):
                 continue
             if instances := await self._registry.get(name, group=self._group):
-                for each in warnings.of_instances(document, instances, now_s):
-                    yield each
+                for warning in warnings.of_instances(document, instances, now_s):
+                    yield warning
                 for entry in (e for rule in entries for e in rule.branches if e.forward == name):
-                    for each in warnings.worded(hazards.of_target(entry, name, instances)):
-                        yield each
+                    for warning in warnings.worded(hazards.of_target(entry, name, instances)):
+                        yield warning
             # An outside host or a guarded block never has instances, so absence is no mistake.
             elif (near := await self._near(name)) or selects or document.kind == "entry":
                 yield "unknown-service", warnings.unknown_service(name, near)
         if service == EVERY_SERVICE and selects:
-            for each in warnings.of_instances(document, await self._anywhere(document), now_s):
-                yield each
+            for warning in warnings.of_instances(document, await self._anywhere(document), now_s):
+                yield warning
         if document.kind == "limit" and (twins := await self._twins(service)):
             yield (
                 "twin-limit",
@@ -221,8 +229,8 @@ class _Surroundings:
             yield "empty-namespace", empty
         alarms = [e for e in document.rules if isinstance(e, AlarmRule) and e.on and e.tell]
         if alarms and self._allows("read", service):
-            for each in warnings.of_receivers(alarms, *await self._known_receivers(service)):
-                yield each
+            for warning in warnings.of_receivers(alarms, *await self._known_receivers(service)):
+                yield warning
 
     async def _empty_namespace(self, service: str) -> str:
         """Warn of a namespace that holds nothing, unless the reader may not know that."""
@@ -243,8 +251,8 @@ class _Surroundings:
             if name.kind == "limit" and self._allows("config-read", name.item, DEFAULT_GROUP)
         ]
         keys = await self._visible_services() if titles else []
-        keys = [each for each in keys if each.service == service]
-        is_here = any(each.group == self._group for each in keys)
+        keys = [key for key in keys if key.service == service]
+        is_here = any(key.group == self._group for key in keys)
         return ", ".join(titles) if is_here and not await has_namesake(self._registry, keys) else ""
 
     def _allows(self, action: str, name: str, group: str = "") -> bool:
@@ -253,8 +261,8 @@ class _Surroundings:
 
     async def _visible_services(self) -> list[ServiceKey]:
         if self._services is None:
-            keys = (each.key for each in await self._registry.services())
-            self._services = [each for each in keys if self._context.allows("read", each)]
+            keys = (service.key for service in await self._registry.services())
+            self._services = [key for key in keys if self._context.allows("read", key)]
         return self._services
 
     async def _near(self, name: str) -> list[str]:
@@ -280,5 +288,5 @@ class _Surroundings:
             )
             overview = json.loads(answer.answer_json)
             known, elsewhere = overview["receivers"], overview.get("receivers_elsewhere", ())
-            self._receivers = known, [each for each in known if each not in elsewhere]
+            self._receivers = known, [name for name in known if name not in elsewhere]
         return self._receivers

@@ -106,7 +106,9 @@ class _Writer:
 
     def sentence(self, rule: model.Rule) -> str:
         say = self.say
-        clauses = (say(each) if isinstance(each, Text) else each for each in self._clauses(rule))
+        clauses = (
+            say(clause) if isinstance(clause, Text) else clause for clause in self._clauses(rule)
+        )
         text = say(SEMICOLON).join(clauses) or say(Text("use the defaults", "使用默认设置"))
         hosts = rule.hosts if isinstance(rule, model.EntryRule) else ()
         if rule.match != model.ALWAYS or hosts:
@@ -152,14 +154,16 @@ class _Writer:
         return f"{1000 * seconds:g} {self.say(Text('ms', '毫秒'))}"
 
     def _patterns(self, patterns: model.Patterns) -> str:
-        wanted = self.say(Text(" or ", " 或 ")).join(each for each in patterns if each[:1] != "!")
-        if not (but := self._list(each[1:] for each in patterns if each[:1] == "!")):
+        wanted = self.say(Text(" or ", " 或 ")).join(
+            pattern for pattern in patterns if pattern[:1] != "!"
+        )
+        if not (but := self._list(pattern[1:] for pattern in patterns if pattern[:1] == "!")):
             return wanted
         wanted = wanted or self.say(Text("any", "任意值"))
         return self.say(Text("{} except {}", "{}（{} 除外）"), wanted, but)
 
     def _labels(self, labels: model.Labels) -> str:
-        return self._list(f"{name}={self._patterns(each)}" for name, each in labels)
+        return self._list(f"{name}={self._patterns(patterns)}" for name, patterns in labels)
 
     def _instances(self, labels: model.Labels) -> str:
         match labels:
@@ -218,11 +222,11 @@ class _Writer:
     # --- kinds -----------------------------------------------------------------------------
 
     def _route(self, rule: model.RouteRule) -> Iterator[Text | str]:
-        say, total = self.say, sum(each.weight for each in rule.split)
+        say, total = self.say, sum(side.weight for side in rule.split)
         if rule.to:
             yield say(Text("send all calls to {}", "全部调用发往{}"), self._instances(rule.to))
         if sides := [(self._percent(e.weight / total), self._instances(e.to)) for e in rule.split]:
-            first, *others = (say(Text("{} to {}", "{} 发往{}"), *each) for each in sides)
+            first, *others = (say(Text("{} to {}", "{} 发往{}"), *side) for side in sides)
             yield say(COMMA).join((say(Text(f"send {first}", first)), *others))
         if rule.sticky:
             key = self._key(rule.sticky)
@@ -248,7 +252,11 @@ class _Writer:
             each = self._time(rule.attempt_timeout_s)
             yield Text(f"give each attempt {each}", f"每次尝试最多 {each}")
         if (retry := rule.retry) and retry.attempts > 1:
-            on = [each for each in retry.on if each != "timeout" or rule.attempt_timeout_s]
+            on = [
+                condition
+                for condition in retry.on
+                if condition != "timeout" or rule.attempt_timeout_s
+            ]
             causes = self._list(on) or say(Text("nothing", "（无）"))
             n, methods = retry.attempts - 1, self._list(retry.methods)
             times = "once" if n == 1 else f"up to {n} times"
@@ -391,25 +399,25 @@ class _Writer:
 
     def _lane(self, rule: model.LaneRule) -> Iterator[Text | str]:
         say, members = self.say, self._instances(rule.members)
-        for each in rule.enter:
-            at, which = self._patterns(each.at), self.requests(each.match)
-            if each.share < 1:
-                which = say(Text("{} of {}", "{1}中的 {0}"), self._percent(each.share), which)
+        for entrance in rule.enter:
+            at, which = self._patterns(entrance.at), self.requests(entrance.match)
+            if entrance.share < 1:
+                which = say(Text("{} of {}", "{1}中的 {0}"), self._percent(entrance.share), which)
             yield Text(f"at {at}, let in {which}", f"在 {at}，让{which}进入泳道")
         yield Text(f"send the lane's calls to {members}", f"泳道内的调用发往{members}")
         if rule.otherwise == "fail":
             yield Text("fail if a service has none", "服务没有这样的实例时调用失败")
 
     def _entry(self, rule: model.EntryRule) -> Iterator[Text | str]:
-        say, auth, total = self.say, rule.auth, sum(each.weight for each in rule.sides)
+        say, auth, total = self.say, rule.auth, sum(side.weight for side in rule.sides)
         targets = [e.target + (e.address.base if e.address else "") for e in rule.branches]
         if rule.sides:
-            shares = (self._percent(each.weight / total) for each in rule.sides)
+            shares = (self._percent(side.weight / total) for side in rule.sides)
             targets = [f"{to} ({part})" for to, part in zip(targets, shares, strict=True)]
         if any(targets):
             yield say(Text("forward to {}", "转发到 {}"), self._list(targets))
         elif to := rule.redirect:
-            where = to.to or ":".join(str(each) for each in (to.scheme, to.port) if each)
+            where = to.to or ":".join(str(part) for part in (to.scheme, to.port) if part)
             yield Text(f"redirect to {where}", f"重定向到 {where}")
         else:
             yield self._instead("", rule.answer)

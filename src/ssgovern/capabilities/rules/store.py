@@ -181,10 +181,12 @@ class RuleStore:
         The name `*` selects the documents that apply to every service. A user who may read only
         some of a service's documents gets those, or with `whole` a denial.
         """
-        for each in services:
-            check_service(each)
+        for service in services:
+            check_service(service)
         if services:
-            places = [(item_group(each, self._group), item_prefix(each)) for each in services]
+            places = [
+                (item_group(service, self._group), item_prefix(service)) for service in services
+            ]
         else:
             places = [(self._group, "@"), (DEFAULT_GROUP, item_prefix(EVERY_SERVICE))]
         found = {
@@ -201,7 +203,7 @@ class RuleStore:
         except PermissionDeniedError:
             # A node lists all of a service's documents or none, but filters a wider listing.
             wider = await self._items.items(prefix.removesuffix(MARK[1:]), group=group)
-            found = [each for each in wider if each.name.startswith(prefix)]
+            found = [item for item in wider if item.name.startswith(prefix)]
             if whole or not found:
                 raise
             return found
@@ -213,10 +215,16 @@ class RuleStore:
         """
         services = dict.fromkeys(name.service for name in names)
         listed: list[ListedDocument] = []
-        for some in [()] if len(services) > _LISTED_SINGLY_MAX else [(it,) for it in services]:
+        for some in (
+            [()] if len(services) > _LISTED_SINGLY_MAX else [(service,) for service in services]
+        ):
             # The first document of a team that may read only its own part finds none.
             with suppress(PermissionDeniedError):
-                listed += (it for it in await self.listed(*some) if it.name.service in services)
+                listed += (
+                    document
+                    for document in await self.listed(*some)
+                    if document.name.service in services
+                )
 
         async def check_readable(name: DocumentName) -> None:
             with suppress(NotFoundError):
@@ -267,8 +275,8 @@ class RuleStore:
             raise PermissionDeniedError(
                 f"{error.message.rstrip('.')}. {advice}", **error.fields
             ) from None
-        documents = {each.name: each.document for each in await self.read(listed)}
-        documents |= {DocumentName.of(each): each for each in instead}
+        documents = {document.name: document.document for document in await self.read(listed)}
+        documents |= {DocumentName.of(document): document for document in instead}
         return rules_for(service, filter(None, documents.values()), now_s)
 
     async def review(
@@ -332,7 +340,10 @@ class RuleStore:
         This does not check the changed documents for conflicts with each other. The caller must do
         that.
         """
-        groups = {self.group_of(each.name): each.name for each in changes}
+        groups = {
+            self.group_of(released_document.name): released_document.name
+            for released_document in changes
+        }
         if len(groups) > 1:
             raise InvalidArgumentError(
                 f"a release holds documents of one group, but {groups[DEFAULT_GROUP].title} is "
@@ -352,7 +363,10 @@ class RuleStore:
             name, wanted, group=group, author=self._author, accept=self._accept
         )
         numbers = {member.item: member.version for member in made.members}
-        return {each.name: numbers[each.name.item] for each in changes}
+        return {
+            released_document.name: numbers[released_document.name.item]
+            for released_document in changes
+        }
 
     async def restore(
         self, name: DocumentName, version: int, *, comment: str = "", if_version: int | None = None

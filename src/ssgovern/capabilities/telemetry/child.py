@@ -69,7 +69,7 @@ def console_url(config: ServerConfig, *, is_secure: bool) -> str:
     if http.public_url or not http.port:
         return http.public_url
     hosts = (*http.hosts, parse_address(config.advertised(http.port)).host)
-    host = next((each for each in hosts if not is_any(each)), socket.gethostname())
+    host = next((address for address in hosts if not is_any(address)), socket.gethostname())
     return f"{'https' if is_secure else 'http'}://{instance_id(host, http.port)}"
 
 

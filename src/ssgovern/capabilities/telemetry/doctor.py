@@ -36,7 +36,7 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     nodes = registry.capability("telemetry").live_nodes()[:_ASKING_NODES_MAX]
     answers, errors = split_errors(await ask_nodes(nodes, partial(_collectors, registry)))
     listed = await find_collectors(registry.capability("telemetry"))
-    down = [each.id for each in listed if not each.is_available]
+    down = [address.id for address in listed if not address.is_available]
     missing_ones = list(check_running(listed, visit.facts))
     for finding in missing_ones:
         yield finding
@@ -46,20 +46,29 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         return
     failed: dict[int, str] = {node: error.message for node, error in errors.items()}
     for node, answer in answers.items():
-        if missing := [each for each in answer.missing if each.id not in down]:
-            failed[node] = ", ".join(f"{each.id}: {each.reason}" for each in missing)
+        if missing := [
+            missing_collector
+            for missing_collector in answer.missing
+            if missing_collector.id not in down
+        ]:
+            failed[node] = ", ".join(
+                f"{missing_collector.id}: {missing_collector.reason}"
+                for missing_collector in missing
+            )
     if failed:
         yield cannot_query(failed, listed, visit.facts)
-    collectors = {each.id: each for answer in answers.values() for each in answer.collectors}
+    collectors = {state.id: state for answer in answers.values() for state in answer.collectors}
     if collectors:
         visit.note("collector", ", ".join(sorted(collectors)))
     for collector in collectors.values():
-        for finding in _of_collector(collector, max(each.until_ms for each in answers.values())):
+        for finding in _of_collector(
+            collector, max(listing.until_ms for listing in answers.values())
+        ):
             yield finding
         async for finding in _of_ports(collector, spans_machines=visit.spans_machines):
             yield finding
-    for each in visit.namespaces if collectors else ():
-        async for finding in _of_alarms(each):
+    for client in visit.namespaces if collectors else ():
+        async for finding in _of_alarms(client):
             yield finding
 
 
@@ -67,7 +76,7 @@ def check_notices(visit: DoctorVisit) -> Iterator[Finding]:
     """Check that the cluster's findings reach somebody, whichever candidate is the controller."""
     able = visit.status.candidates or visit.facts.keys()
     files = {n: e.notices for n, e in visit.facts.items() if n in able and e.HasField("notices")}
-    names = {node: ", ".join(sorted(each.receivers)) for node, each in files.items()}
+    names = {node: ", ".join(sorted(file.receivers)) for node, file in files.items()}
     if problems := {node: "; ".join(e.problems) for node, e in files.items() if e.problems}:
         problem = f"{named(problems)} cannot use every receiver"
         remedy = "correct the file of telemetry.receivers_file, or the receiver."
@@ -90,16 +99,16 @@ def check_notices(visit: DoctorVisit) -> Iterator[Finding]:
 
 def check_running(listed: Sequence[pb.CollectorAddress], facts: Facts) -> Iterator[Finding]:
     """Name the collectors that are down, and those of nodes that are not registered."""
-    wanted = [n for n, each in facts.items() if each.settings.get("telemetry.start") == "always"]
+    wanted = [n for n, node in facts.items() if node.settings.get("telemetry.start") == "always"]
     # A node lists its own collector without a port while that is not registered.
-    own = {*map(child_id, wanted), *(each.id for each in listed if not each.port)}
+    own = {*map(child_id, wanted), *(collector.id for collector in listed if not collector.port)}
     cut_off = _behind_broken_links(facts)
-    for id_ in sorted(own - {each.id for each in listed if each.port}):
+    for id_ in sorted(own - {collector.id for collector in listed if collector.port}):
         yield about_collector(f"collector-down.{'link' if id_ in cut_off else 'child'}", id_)
-    for each in listed:
-        if each.port and not each.is_available:
-            wording = "collector-down.link" if each.id in cut_off else "collector-down"
-            yield about_collector(wording, each.id)
+    for collector in listed:
+        if collector.port and not collector.is_available:
+            wording = "collector-down.link" if collector.id in cut_off else "collector-down"
+            yield about_collector(wording, collector.id)
 
 
 def cannot_query(
@@ -108,7 +117,7 @@ def cannot_query(
     """Name the nodes through which a query has failed."""
     problem = f"a collector cannot be queried through {named(errors)}"
     remedy = "read its log; check telemetry.host, telemetry.advertise and its certificate."
-    if _behind_broken_links(facts) & {each.id for each in listed}:
+    if _behind_broken_links(facts) & {collector.id for collector in listed}:
         remedy = "repair the broken link of the collector's node first."
     return Finding("collector", "warning", problem, remedy, by_node(errors))
 
@@ -117,8 +126,8 @@ def _behind_broken_links(facts: Facts) -> set[str]:
     """Return the collector ids of nodes that have reported facts, but cannot reach each other."""
     return {
         child_id(end)
-        for node, each in facts.items()
-        for link in each.links
+        for node, node_facts in facts.items()
+        for link in node_facts.links
         if link.failure and link.node_id in facts
         for end in (node, link.node_id)
     }
@@ -155,7 +164,7 @@ def _of_collector(collector: CollectorState, now_ms: int) -> Iterator[Finding]:
         yield about_collector("collector-storage", collector.id, collector.problem)
     if advice := short_history(dict(collector), now_ms):
         yield advice
-    if reasons := sorted({each.why for each in collector.losses} - {"cut", "merged", "ignored"}):
+    if reasons := sorted({loss.why for loss in collector.losses} - {"cut", "merged", "ignored"}):
         problem = f"{name} has lost or altered data"
         yield Finding("collector-losses", "advice", problem, see, ", ".join(reasons))
 

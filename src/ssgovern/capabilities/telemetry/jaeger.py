@@ -186,10 +186,10 @@ def _span_of(
     if span.failed:
         texts |= {"otel.status_code": "ERROR", "otel.status_description": span.message}
         texts.pop("error", None)
-    logs = [(each.time_us, {"event": each.name, **each.attributes}) for each in span.events]
+    logs = [(event.time_us, {"event": event.name, **event.attributes}) for event in span.events]
     logs += [(e.time_us, {**e.attributes, "level": e.level, "message": e.body}) for e in lines]
     parent = JaegerReference(trace_id=span.trace_id, span_id=span.parent_id)
-    links = [JaegerReference(ref_type="FOLLOWS_FROM", **dict(each)) for each in span.links]
+    links = [JaegerReference(ref_type="FOLLOWS_FROM", **dict(link)) for link in span.links]
     return JaegerSpan(
         trace_id=span.trace_id,
         span_id=span.span_id,
@@ -205,7 +205,7 @@ def _span_of(
 
 
 def _trace_of(trace: answers.WholeTrace) -> JaegerTrace:
-    warnings = [f"{each.id} is missing: {each.reason}" for each in trace.missing]
+    warnings = [f"{collector.id} is missing: {collector.reason}" for collector in trace.missing]
     warnings += ["spans or logs were left out by a limit"] * trace.more
     lines: dict[str, list[answers.LogLine]] = {}
     for line in trace.logs:
@@ -343,7 +343,9 @@ async def _trace(context: ApiContext, request: ApiRequest) -> Answer:
     during = _range(_time_ms(when.start), _time_ms(when.end))
     trace = await _ask(context, request, queries.TraceQuery, trace_id=trace_id, **during)
     if not trace.spans:
-        missing = "".join(f"; {each.id} is missing: {each.reason}" for each in trace.missing)
+        missing = "".join(
+            f"; {collector.id} is missing: {collector.reason}" for collector in trace.missing
+        )
         raise NotFoundError(f"no span of the trace {trace_id} was found{missing}")
     return _answer(JaegerTraces(data=[_trace_of(trace)]))
 
@@ -355,9 +357,9 @@ async def _dependencies(context: ApiContext, request: ApiRequest) -> Answer:
     during = {"since": "", **_range(end_ms - window.lookback, end_ms)}
     graph = await _ask(context, request, queries.TopologyQuery, top=2_000, **during)
     edges = [
-        JaegerDependency(parent=each.caller, child=each.callee, call_count=each.calls)
-        for each in graph.edges
-        if each.caller
+        JaegerDependency(parent=edge.caller, child=edge.callee, call_count=edge.calls)
+        for edge in graph.edges
+        if edge.caller
     ]
     return _answer(JaegerDependencies(data=edges))
 

@@ -490,8 +490,8 @@ class TotalsQuery(TelemetryQuery[answers.TelemetryTotals]):
 
 
 QUERIES: dict[str, type[TelemetryQuery[Any]]] = {
-    each.kind: each
-    for each in (
+    query_class.kind: query_class
+    for query_class in (
         *(ServiceCallsQuery, TopologyQuery, CallSeriesQuery, BreakdownQuery),
         *(TracesQuery, TraceQuery, SpanNamesQuery, LogsQuery, LogSummaryQuery),
         *(StatementsQuery, CallTreeQuery, ChosenTracesQuery),

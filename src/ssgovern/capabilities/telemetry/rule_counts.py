@@ -41,8 +41,8 @@ def summed(points: Iterable[RulePoint], time_ms: int = 0) -> RulePoint:
 def by_step(points: Iterable[RulePoint], step_ms: int = 1) -> list[RulePoint]:
     """Add up the points of each step, and return the sums in the order of time."""
     steps: dict[int, list[RulePoint]] = {}
-    for each in points:
-        steps.setdefault(each.time_ms // step_ms * step_ms, []).append(each)
+    for point in points:
+        steps.setdefault(point.time_ms // step_ms * step_ms, []).append(point)
     return [summed(steps[time_ms], time_ms) for time_ms in sorted(steps)]
 
 

@@ -40,17 +40,17 @@ class RuleFigures(NamedTuple):
     @property
     def points(self) -> list[RulePoint]:
         """The counts of all sources, in the order of time."""
-        return by_step(point for each in self.counts for point in each.points)
+        return by_step(point for counts in self.counts for point in counts.points)
 
     @property
     def total(self) -> RulePoint:
         """The sum of all counts."""
-        return summed(each.total for each in self.counts)
+        return summed(counts.total for counts in self.counts)
 
     @property
     def resources(self) -> list[str]:
         """The resources whose counts stand in for the rule's."""
-        return sorted({each.resource for each in self.counts} - {""})
+        return sorted({counts.resource for counts in self.counts} - {""})
 
 
 class RuleOffer(NamedTuple):
@@ -89,18 +89,18 @@ def figures_of(
     resources = resources_of(service, documents, now_s)
     by_rule: dict[str, list[RuleCounts]] = {}
     by_resource: dict[str, list[RuleCounts]] = {}
-    for each in counts:
-        if each.resource:
-            by_resource.setdefault(each.resource, []).append(each)
-        elif each.service == service:
-            by_rule.setdefault(each.rule, []).append(each)
+    for rule_counts in counts:
+        if rule_counts.resource:
+            by_resource.setdefault(rule_counts.resource, []).append(rule_counts)
+        elif rule_counts.service == service:
+            by_rule.setdefault(rule_counts.rule, []).append(rule_counts)
     found = []
-    for rule in (each for each in model.in_order(documents) if isinstance(each, _COUNTED)):
+    for rule in (counted for counted in model.in_order(documents) if isinstance(counted, _COUNTED)):
         shared = (
-            each
+            rule_counts
             for name in sorted(resources.get(rule.id, ()))
-            for each in by_resource.get(name, ())
-            if _is_applied_by(rule, service, each)
+            for rule_counts in by_resource.get(name, ())
+            if _is_applied_by(rule, service, rule_counts)
         )
         found.append(RuleFigures(rule.id, [*by_rule.pop(rule.id, ()), *shared]))
     return found + [RuleFigures(id_, some, is_gone=True) for id_, some in by_rule.items()]

@@ -47,4 +47,4 @@ def terms_of(text: str) -> list[SearchTerm]:
 def step_ms_for(range_ms: int) -> int:
     """Return the step of a histogram that covers a range."""
     least_s = range_ms / 1000 / _BARS_MAX
-    return 1000 * next((each for each in _STEPS_S if each >= least_s), int(least_s) + 1)
+    return 1000 * next((step_s for step_s in _STEPS_S if step_s >= least_s), int(least_s) + 1)

@@ -145,12 +145,14 @@ class TelemetryService:
         registry = await cluster_client.registry(COLLECTORS.namespace)
         instances = await registry.get(COLLECTORS.service, stale_ok=True)
         found = {}
-        for each in instances:
-            if self._is_admitted(each, each.port) and not self.has_left(node_of(each.id)):
-                found[each.id] = _address_of(each)
-                mapped = _number(each, "mapped_port")
-                if mapped and self._is_admitted(each, mapped, "mapped_proof"):
-                    found[each.id].mapped_port = mapped
+        for instance in instances:
+            if self._is_admitted(instance, instance.port) and not self.has_left(
+                node_of(instance.id)
+            ):
+                found[instance.id] = _address_of(instance)
+                mapped = _number(instance, "mapped_port")
+                if mapped and self._is_admitted(instance, mapped, "mapped_proof"):
+                    found[instance.id].mapped_port = mapped
         if self.has_child:
             own = child_id(self.node_id)
             found.setdefault(own, pb.CollectorAddress(id=own, node_id=self.node_id))
@@ -180,7 +182,7 @@ class TelemetryService:
     def _proofs(self, id_: str, host: str, port: int, holder: str) -> list[str]:
         """`holder` is the id of the collector's token; a node's own collector has none."""
         claim = f"collector {(id_, host.lower(), port)!r}"
-        return [f"{holder}/{each}" for each in self._sign(f"{claim} of {holder}")]
+        return [f"{holder}/{signature}" for signature in self._sign(f"{claim} of {holder}")]
 
     def _query_keys(self) -> list[str]:
         """Return the key to send, and then the other keys that a collector must accept."""
@@ -227,15 +229,17 @@ class TelemetryService:
         collectors = await self.collectors(cluster_client)
         if not collectors:
             raise UnavailableError(NO_COLLECTOR, collectors="none")
-        down = ", ".join(each.id for each in collectors)
+        down = ", ".join(collector.id for collector in collectors)
         why = f"the telemetry collector is starting, down or cut off ({down}): see its log"
-        available = [each for each in collectors if each.is_available]
+        available = [collector for collector in collectors if collector.is_available]
         # Start at a random collector. That spreads the load, and a collector that hangs does not
         # delay every query.
         first = self.runtime.rng.randrange(len(available) or 1)
-        for each in available[first:] + available[:first]:
+        for collector in available[first:] + available[:first]:
             try:
-                return await self.post(each, QUERY_PATH, question, 2 * limits.TELEMETRY_QUERY_MS)
+                return await self.post(
+                    collector, QUERY_PATH, question, 2 * limits.TELEMETRY_QUERY_MS
+                )
             except (UnavailableError, UnauthenticatedError, ShuttingDownError) as error:
                 why = error.message
         raise UnavailableError(why)
@@ -243,9 +247,9 @@ class TelemetryService:
     async def backup_piece(self, client: ClusterClient, request: pb.TelemetryQueryRequest) -> bytes:
         """Pass a request of `telemetry backup` to the collector whose id is its `kind`."""
         with as_final():
-            for each in await self.collectors(client):
-                if each.id == request.kind and each.is_available:
-                    return await self.post(each, BACKUP_PATH, request.query_json, 10_000)
+            for collector in await self.collectors(client):
+                if collector.id == request.kind and collector.is_available:
+                    return await self.post(collector, BACKUP_PATH, request.query_json, 10_000)
             raise UnavailableError(f"the collector {request.kind[:100]} is down")
 
     async def post(
@@ -276,7 +280,7 @@ def visible_in(reach: Reach, namespace: str) -> list[str]:
     """
     probe = ServiceKey(namespace, DEFAULT_GROUP, "")
     return [
-        each.service for each in reach.patterns if Reach([each._replace(service="")]).matches(probe)
+        key.service for key in reach.patterns if Reach([key._replace(service="")]).matches(probe)
     ]
 
 

@@ -46,7 +46,7 @@ def _base_url(text: str) -> str:
 
 
 def _signals(text: str) -> str:
-    names = [each.strip() for each in values.bare(text).lower().split(",")]
+    names = [part.strip() for part in values.bare(text).lower().split(",")]
     if not set(names) <= {"traces", "logs", "metrics"}:
         raise ValueError
     return ",".join(names)

@@ -12,11 +12,11 @@ def parents_of(spans: Sequence[SpanSummary]) -> list[int | None]:
 
     A server span that has the same id as a client span is that client span's child.
     """
-    clients = {each.span_id: index for index, each in enumerate(spans) if each.kind == "client"}
+    clients = {span.span_id: index for index, span in enumerate(spans) if span.kind == "client"}
     by_id = clients | {e.span_id: index for index, e in enumerate(spans) if e.kind != "client"}
     return [
-        clients[each.span_id]
-        if each.kind == "server" and each.span_id in clients
-        else by_id.get(each.parent_id)
-        for each in spans
+        clients[span.span_id]
+        if span.kind == "server" and span.span_id in clients
+        else by_id.get(span.parent_id)
+        for span in spans
     ]

@@ -77,7 +77,9 @@ class SlicedSearch:
         if page["more"] and not page.get("next_until_ms"):
             raise UnsupportedTypeError("this collector cannot continue a search: upgrade it")
         if self._kind != SUMMARY:
-            page[self._kind] = [each for each in page[self._kind] if _is_new(each, self._shown)]
+            page[self._kind] = [
+                record for record in page[self._kind] if _is_new(record, self._shown)
+            ]
         has_enough = self._most is not None and len(self._shown) >= self._most
         next_ms = page["next_until_ms"] if page["more"] else start_ms
         if next_ms >= self._until_ms and not has_enough:
@@ -138,7 +140,7 @@ def joined(kind: str, earlier: Document | None, page: Document) -> Document:
     steps: dict[int, Counter[str]] = {}
     for point in page["points"] + earlier["points"]:
         steps.setdefault(point["time_ms"], Counter()).update(point["levels"])
-    groups = {each["type"]: each for each in page["exceptions"]}
+    groups = {exception["type"]: exception for exception in page["exceptions"]}
     for newer in earlier["exceptions"]:
         older = groups.get(newer["type"], {**newer, "lines": 0})
         groups[newer["type"]] = newer | {
@@ -148,13 +150,15 @@ def joined(kind: str, earlier: Document | None, page: Document) -> Document:
         }
     return whole | {
         "points": [{"time_ms": ms, "levels": dict(levels)} for ms, levels in steps.items()],
-        "exceptions": sorted(groups.values(), key=lambda each: (-each["lines"], each["type"])),
+        "exceptions": sorted(groups.values(), key=lambda group: (-group["lines"], group["type"])),
     }
 
 
 def gaps_of(answer: Document) -> list[str]:
     """Return a line for each collector or stretch that an answer lacks."""
-    gaps = [f"incomplete: {each['id']}: {each['reason']}" for each in answer["missing"]]
+    gaps = [
+        f"incomplete: {collector['id']}: {collector['reason']}" for collector in answer["missing"]
+    ]
     if thinned_ms := answer.get("thinned_until_ms"):
         until = datetime.fromtimestamp(thinned_ms / 1000).astimezone().isoformat(" ", "seconds")
         gaps.append(

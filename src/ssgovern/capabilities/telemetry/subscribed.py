@@ -100,16 +100,16 @@ class Subscriptions(NamedTuple):
         cls, answers: Collection[pb.ServiceClientsResponse], services: Collection[str]
     ) -> Subscriptions:
         """Find the pairs among `services` in the nodes' answers."""
-        clients = [client for each in answers for client in each.clients]
-        sessions = {each.session_id for each in clients if each.is_xds}
+        clients = [client for response in answers for client in response.clients]
+        sessions = {client.session_id for client in clients if client.is_xds}
         by_xds = pb.ServiceClientsResponse(clients=(e for e in clients if e.session_id in sessions))
         return cls(subscribed_pairs(answers, services), subscribed_pairs([by_xds], services))
 
     def unmeasured(self, graph: CallGraph) -> set[tuple[str, str]]:
         """Return the pairs that have no edge in a graph, and would have none despite calls."""
-        reporting = {each.service for each in graph.services if each.reports}
+        reporting = {calls.service for calls in graph.services if calls.reports}
         blind = self.by_xds | {pair for pair in self.pairs if pair[0] not in reporting}
-        return blind - {(each.caller, each.callee) for each in graph.edges}
+        return blind - {(edge.caller, edge.callee) for edge in graph.edges}
 
 
 async def ask_clients(
@@ -128,7 +128,7 @@ def subscribed_pairs(
     answers: Iterable[pb.ServiceClientsResponse], services: Collection[str]
 ) -> set[tuple[str, str]]:
     """Return the subscriptions among `services`, as (subscriber, followed service) pairs."""
-    clients = [client for each in answers for client in each.clients]
+    clients = [client for response in answers for client in response.clients]
     return {
         (caller, callee)
         for caller, callee in _followed(clients, services)

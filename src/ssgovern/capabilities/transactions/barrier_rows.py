@@ -57,7 +57,7 @@ def read_steps(
         with closing(_connect(driver, url)) as connection:
             cursor = connection.cursor()
             cursor.execute(statement, (f"{namespace} ", f"{namespace}!", int(since_s)))
-            rows = [columns_of(each) for each in cursor.fetchall()]
+            rows = [columns_of(row) for row in cursor.fetchall()]
     except driver.Error as error:
         reason = str(error).partition("\n")[0]
         raise ConfigError(f"cannot read the table ssg_barrier: {reason}") from None
@@ -68,7 +68,7 @@ def read_steps(
     return {
         id_: some
         for id_, some in steps.items()
-        if until_s is None or any(each.at_ms <= until_s * 1000 for each in some)
+        if until_s is None or any(recorded_step.at_ms <= until_s * 1000 for recorded_step in some)
     }
 
 
@@ -109,4 +109,4 @@ async def unknown_to(
                 tasks.create_task(ask())
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
-    return [each for id_, some in steps.items() if id_ in unknown for each in some]
+    return [step for id_, some in steps.items() if id_ in unknown for step in some]

@@ -126,19 +126,20 @@ async def show(target: Target, /, id_: str) -> None:
         if one.may_have_committed:
             facts["caution"] = Cell("it may have committed before: an abort takes that back", "bad")
     print_facts({name: value for name, value in facts.items() if value})
-    for each in found.branches:
+    for branch in found.branches:
         click.echo()
-        is_cut = len(each.payload) > _PAYLOAD_CHARS_MAX
-        failures = f", failed {counted(each.failures, 'time')}" * (each.failures > 0)
+        is_cut = len(branch.payload) > _PAYLOAD_CHARS_MAX
+        failures = f", failed {counted(branch.failures, 'time')}" * (branch.failures > 0)
         facts = {
-            "branch": Cell(each.number, "strong"),
-            "resource": f"{each.resource} ({each.mode})",
-            "state": each.state + f"; {each.order} is due{failures}" * bool(each.order),
-            "problem": each.problem and Cell(each.problem, "bad"),
-            "joined by": f"{each.application} {each.process}".strip(),
-            "locks": ", ".join(each.rows[:10]) + f", … ({len(each.rows)})" * (len(each.rows) > 10),
-            "payload": each.payload[:_PAYLOAD_CHARS_MAX] + "… (--json shows all)" * is_cut,
-            "result": each.result,
+            "branch": Cell(branch.number, "strong"),
+            "resource": f"{branch.resource} ({branch.mode})",
+            "state": branch.state + f"; {branch.order} is due{failures}" * bool(branch.order),
+            "problem": branch.problem and Cell(branch.problem, "bad"),
+            "joined by": f"{branch.application} {branch.process}".strip(),
+            "locks": ", ".join(branch.rows[:10])
+            + f", … ({len(branch.rows)})" * (len(branch.rows) > 10),
+            "payload": branch.payload[:_PAYLOAD_CHARS_MAX] + "… (--json shows all)" * is_cut,
+            "result": branch.result,
         }
         print_facts({name: value for name, value in facts.items() if value})
 
@@ -154,7 +155,7 @@ async def locks(target: Target, /, text: str, limit: int) -> None:
     if target.json:
         print_json(found.model_dump())
         return
-    rows = [(each.resource, each.row, each.holder, each.holder_state) for each in found.locks]
+    rows = [(lock.resource, lock.row, lock.holder, lock.holder_state) for lock in found.locks]
     if rows:
         print_table(("RESOURCE", "ROW", "HOLDER", "STATE"), rows)
     _note_count(len(rows), found.total, "locked row")
@@ -197,7 +198,7 @@ async def unknown(target: Target, /, database: str, since: float, until: float |
                 for e in lost
             ]
             print_table(("ID", "BRANCH", "STATE", "AT"), rows)
-        checked, count = counted(len(steps), "transaction"), len({each.id for each in lost})
+        checked, count = counted(len(steps), "transaction"), len({step.id for step in lost})
         click.echo(f"unknown to the cluster: {count} of {checked} in {target.namespace}", err=True)
     return EXIT_FAILED if lost else EXIT_OK
 
@@ -249,16 +250,16 @@ async def _retry_all(operator: TransactionOperator) -> tuple[int, int, bool]:
     count = undecided = 0
     while True:
         found = await operator.unfinished("", LISTED_MAX, only_stuck=True)
-        fresh = [each for each in found.transactions if each.id not in seen]
+        fresh = [transaction for transaction in found.transactions if transaction.id not in seen]
         if not fresh:
             return count, undecided, found.total <= LISTED_MAX
-        for each in fresh:
-            seen.add(each.id)
-            if each.held and (each.pattern, each.state) == ("joined", "open"):
+        for transaction in fresh:
+            seen.add(transaction.id)
+            if transaction.held and (transaction.pattern, transaction.state) == ("joined", "open"):
                 undecided += 1
                 continue
             try:
-                await operator.intervene(each.id, "retry")
+                await operator.intervene(transaction.id, "retry")
             except NotFoundError, RevisionConflictError:
                 # It has ended since it was listed.
                 continue

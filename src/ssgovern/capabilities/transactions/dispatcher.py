@@ -171,7 +171,7 @@ class Dispatcher:
 
     def served(self, namespace: str) -> Counter[str]:
         """Return how many processes serve each resource of a namespace."""
-        routes = (each for each in self._serving if each[0] == namespace)
+        routes = (route for route in self._serving if route[0] == namespace)
         return Counter(resource for _, resource, level, _ in routes if level == _PROCESS)
 
     def on_offers(
@@ -189,7 +189,7 @@ class Dispatcher:
         """Note that a worker waits for orders."""
         worker = self._workers[worker_id]
         worker.room = room
-        worker.taken = {(each.resource, each.is_do): each.count for each in taken}
+        worker.taken = {(count.resource, count.is_do): count.count for count in taken}
         self._absences.cancel(worker)
 
     def on_poll_ended(self, worker_id: WorkerId, now_ms: float) -> None:
@@ -222,7 +222,9 @@ class Dispatcher:
         given: dict[_Worker, bytearray] = {}
         for route, queue in list(self._queues.items()):
             workers = self._serving[route]
-            waiting = [each for each in workers if each.room and each.room_for(route)]
+            waiting = [
+                candidate for candidate in workers if candidate.room and candidate.room_for(route)
+            ]
             for index, worker in enumerate(waiting):
                 if not queue:
                     break
@@ -331,7 +333,7 @@ class Dispatcher:
 
     def validate(self) -> None:
         """Assert every invariant. For tests."""
-        orders = {order for each in self._orders.values() for order in each.values()}
+        orders = {order for by_key in self._orders.values() for order in by_key.values()}
         places = [*self._queues.values(), *self._parked.values(), *self._paused.values()]
         listed = [order for place in places for order in place]
         assert all(places), "an empty place was kept"
@@ -370,7 +372,7 @@ def _order_of(transaction: pb.Transaction, kind: pb.OrderKind, branch: pb.Branch
     if not application:
         level = _STEPS if kind == pb.DO else _ENDINGS
         lanes = (lane, _NO_LANE, _ANY_LANE) if lane else (_NO_LANE, _ANY_LANE)
-        routes = tuple((namespace, resource, level, each) for each in lanes)
+        routes = tuple((namespace, resource, level, lane_name) for lane_name in lanes)
     if process and not lane:
         routes = ((namespace, resource, _PROCESS, f"{application} {process}"), *routes)
     if mode == pb.AT and application:

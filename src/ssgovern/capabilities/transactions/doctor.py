@@ -26,7 +26,9 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                     f" {registry.namespace}`, fix the cause, and then retry or settle each"
                     " one."
                 ),
-                "; ".join(f"{each.id}: {each.problem}" for each in found.transactions),
+                "; ".join(
+                    f"{transaction.id}: {transaction.problem}" for transaction in found.transactions
+                ),
             )
     # All namespaces share transactions.ids_max.
     for registry in visit.namespaces[:1]:

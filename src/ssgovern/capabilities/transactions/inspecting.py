@@ -58,8 +58,8 @@ def list_transactions(call: NativeRequest[pb.ListRequest]) -> None:
     for part in parts:
         keys = [
             k
-            for k, each in part.unfinished.items()
-            if k.startswith(prefix) and text in each.lower()
+            for k, name in part.unfinished.items()
+            if k.startswith(prefix) and text in name.lower()
         ]
         first = [key for key in keys if key in part.stuck]
         rest = [] if request.only_stuck else [key for key in keys if key not in part.stuck]
@@ -69,8 +69,8 @@ def list_transactions(call: NativeRequest[pb.ListRequest]) -> None:
     awaited: set[str] = set()
     for group in (stuck, others):
         room = min(request.limit, limits.LISTED_MAX) - len(listing.transactions)
-        for transaction in islice(merge(*group, key=lambda each: each.began_ms), room):
-            awaited.update(each.resource for each in progress.remaining(transaction))
+        for transaction in islice(merge(*group, key=lambda unfinished: unfinished.began_ms), room):
+            awaited.update(branch.resource for branch in progress.remaining(transaction))
             seen = _seen(service, transaction)
             seen.transaction.ClearField("branches")
             listing.transactions.append(seen)
@@ -84,7 +84,7 @@ def list_transactions(call: NativeRequest[pb.ListRequest]) -> None:
 
 def _locks(parts: Iterable[Transactions], namespace: str) -> Iterator[tuple[str, dict[str, str]]]:
     for part in parts:
-        yield from ((place[1], each) for place, each in part.locks.items() if place[0] == namespace)
+        yield from ((place[1], rows) for place, rows in part.locks.items() if place[0] == namespace)
 
 
 def list_locks(call: NativeRequest[pb.ListRequest]) -> None:

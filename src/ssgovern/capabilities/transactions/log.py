@@ -176,9 +176,9 @@ class Transactions(Part):
             raise _too_late(transaction_id, transaction.state)
         _check_not_held(transaction)
         join_key = branch.join_key
-        for each in transaction.branches:
-            if each.join_key == join_key:
-                return pb.JoinResponse(number=each.number)
+        for joined in transaction.branches:
+            if joined.join_key == join_key:
+                return pb.JoinResponse(number=joined.number)
         is_shared = self._version >= VERSION_WITH_SHARED_LOCKS
         if lock := self.conflict(
             namespace, transaction_id, branch.resource, branch.rows, any_spelling=is_shared
@@ -240,9 +240,9 @@ class Transactions(Part):
 
     def _finish(self, finish: pb.FinishRequest, time_ms: int) -> None:
         by_key: dict[str, dict[tuple[int, int, str], pb.Answer]] = {}
-        for each in finish.answers:
-            answers = by_key.setdefault(key_of(each.namespace, each.id), {})
-            answers.setdefault((each.kind, each.number, each.resource), each)
+        for reply in finish.answers:
+            answers = by_key.setdefault(key_of(reply.namespace, reply.id), {})
+            answers.setdefault((reply.kind, reply.number, reply.resource), reply)
         for key, answers in by_key.items():
             if (transaction := self.find(key)) is None:
                 continue
@@ -407,7 +407,7 @@ class Transactions(Part):
                 self._lock(namespace, transaction_id, branch)
         self.ended_xids.restore(saved.ended_xids)
         self.ended_ids.restore(saved.ended_ids)
-        self._reasons.update((each.key, each.text) for each in saved.reasons)
+        self._reasons.update((reason.key, reason.text) for reason in saved.reasons)
         for encoded in saved.results:
             self._results.add(pb.EndedResults.FromString(encoded).key, encoded)
 
@@ -459,8 +459,8 @@ class FrozenTransactions(NamedTuple):
                 piece, filled_bytes = pb.Piece(), 0
         if last := encode(piece):
             yield last
-        yield from (encode(pb.Piece(ended_xids=each)) for each in self.ended_xids)
-        yield from (encode(pb.Piece(ended_ids=each)) for each in self.ended_ids)
+        yield from (encode(pb.Piece(ended_xids=xid)) for xid in self.ended_xids)
+        yield from (encode(pb.Piece(ended_ids=ended_id)) for ended_id in self.ended_ids)
         if self.results:
             yield encode(pb.Piece(results=self.results))
 
@@ -509,7 +509,7 @@ def _to_settle(transaction: pb.Transaction, number: int, version: int) -> list[p
         )
     if number:
         _branch(transaction, number)
-    return [each for each in progress.remaining(transaction) if number in (0, each.number)]
+    return [branch for branch in progress.remaining(transaction) if number in (0, branch.number)]
 
 
 def _check_not_held(transaction: pb.Transaction) -> None:

@@ -17,27 +17,27 @@ def families(service: TransactionService) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "ssgovern_transactions_unfinished",
         "Unfinished transactions in the shards led here",
-        sum(len(each.unfinished) for each in parts),
+        sum(len(transactions.unfinished) for transactions in parts),
     )
     yield GaugeMetricFamily(
         "ssgovern_transactions_unfinished_bytes",
         "Size of the unfinished transactions in the shards led here",
-        sum(each.unfinished_bytes for each in parts),
+        sum(transactions.unfinished_bytes for transactions in parts),
     )
     yield GaugeMetricFamily(
         "ssgovern_transactions_stuck",
         "Stuck transactions in the shards led here",
-        sum(len(each.stuck) for each in parts),
+        sum(len(transactions.stuck) for transactions in parts),
     )
     yield GaugeMetricFamily(
         "ssgovern_transactions_locks",
         "Locked rows in the shards led here",
-        sum(len(each) for part in parts for each in part.locks.values()),
+        sum(len(rows) for part in parts for rows in part.locks.values()),
     )
     yield GaugeMetricFamily(
         "ssgovern_transactions_ids",
         "Ids of ended sagas and messages that the shards led here remember",
-        sum(len(each.ended_ids) for each in parts),
+        sum(len(transactions.ended_ids) for transactions in parts),
     )
     yield GaugeMetricFamily(
         "ssgovern_transactions_ids_used_ratio",

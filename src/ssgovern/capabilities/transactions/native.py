@@ -292,7 +292,9 @@ def _finish(call: NativeRequest[pb.FinishRequest]) -> None:
         raise LimitExceededError(
             f"send at most {limits.ANSWERS_MAX} answers at once", limit=limits.ANSWERS_MAX
         )
-    for namespace, resource in dict.fromkeys((each.namespace, each.resource) for each in answers):
+    for namespace, resource in dict.fromkeys(
+        (reply.namespace, reply.resource) for reply in answers
+    ):
         call.check(SERVE, ServiceKey(namespace, DEFAULT_GROUP, resource))
     entries: dict[ShardId, pb.Entry] = {}
     for answer in answers:

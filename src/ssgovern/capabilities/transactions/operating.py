@@ -56,19 +56,23 @@ class TransactionOperator:
         found = await self._coordinator.listings(
             "list", text=text, only_stuck=only_stuck, limit=limit
         )
-        seen = [each for listing in found for each in listing.transactions]
+        seen = [observation for listing in found for observation in listing.transactions]
         seen.sort(
-            key=lambda each: (not each.status.stuck, each.transaction.began_ms, each.status.id)
+            key=lambda observation: (
+                not observation.status.stuck,
+                observation.transaction.began_ms,
+                observation.status.id,
+            )
         )
         resources: dict[str, tuple[int, int]] = {}
-        for use in (each for listing in found for each in listing.resources):
+        for use in (resource for listing in found for resource in listing.resources):
             workers, locks = resources.get(use.resource, (0, 0))
             # Every worker asks every node.
             resources[use.resource] = max(workers, use.workers), locks + use.locks
         return bodies.TransactionList(
             transactions=list(map(_unfinished, seen[:limit])),
-            total=sum(each.total for each in found),
-            stuck=sum(sum(each.stuck.values()) for each in found),
+            total=sum(listing.total for listing in found),
+            stuck=sum(sum(listing.stuck.values()) for listing in found),
             resources=[
                 bodies.TransactionResource(name=name, workers=workers, locks=locks)
                 for name, (workers, locks) in sorted(resources.items())
@@ -83,33 +87,33 @@ class TransactionOperator:
     async def locks(self, text: str, limit: int) -> bodies.RowLockList:
         """List the locks whose resource, row or holder contains a text."""
         found = await self._coordinator.listings("locks", text=text, limit=limit)
-        locks = [each for listing in found for each in listing.locks]
-        locks.sort(key=lambda each: (each.resource, each.row))
+        locks = [lock for listing in found for lock in listing.locks]
+        locks.sort(key=lambda lock: (lock.resource, lock.row))
         return bodies.RowLockList(
             locks=[
                 bodies.RowLock(
-                    resource=each.resource,
-                    row=each.row,
-                    holder=each.holder,
-                    holder_state=pb.State.Name(each.holder_state).lower(),
+                    resource=lock.resource,
+                    row=lock.row,
+                    holder=lock.holder,
+                    holder_state=pb.State.Name(lock.holder_state).lower(),
                 )
-                for each in locks[:limit]
+                for lock in locks[:limit]
             ],
-            total=sum(each.total for each in found),
+            total=sum(listing.total for listing in found),
         )
 
     async def show(self, transaction_id: str) -> bodies.TransactionDetail:
         """Return a transaction with its branches."""
         seen = await self._coordinator.show(transaction_id)
-        transaction, due = seen.transaction, {each.number: each for each in seen.due}
+        transaction, due = seen.transaction, {order.number: order for order in seen.due}
         can_settle = transaction.state != pb.OPEN or progress.may_have_committed(transaction)
-        left = {each.number for each in progress.remaining(transaction) if can_settle}
+        left = {branch.number for branch in progress.remaining(transaction) if can_settle}
         return bodies.TransactionDetail(
             status=_status(seen.status),
             unfinished=_unfinished(seen) if seen.HasField("transaction") else None,
             branches=[
-                _branch(each, due.get(each.number), can_settle=each.number in left)
-                for each in transaction.branches
+                _branch(branch, due.get(branch.number), can_settle=branch.number in left)
+                for branch in transaction.branches
             ],
         )
 

@@ -71,7 +71,7 @@ class Outcomes:
 
     def has_older(self, before_ms: int) -> bool:
         """Whether `forget` would drop an outcome."""
-        return any(_is_older(each, 0, before_ms) for each in self._buckets.values())
+        return any(_is_older(bucket, 0, before_ms) for bucket in self._buckets.values())
 
     def forget(self, before_ms: int, count_max: int = 0) -> None:
         """Drop the outcomes that ended before a time, and the oldest beyond `count_max`."""

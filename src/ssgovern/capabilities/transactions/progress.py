@@ -27,24 +27,24 @@ def due(transaction: pb.Transaction) -> Due:
     """Return the orders that workers should get now."""
     if transaction.held:
         return []
-    return [each for each in _next_orders(transaction) if not each[1].failure]
+    return [order for order in _next_orders(transaction) if not order[1].failure]
 
 
 def _next_orders(transaction: pb.Transaction) -> Due:
     state, pattern = transaction.state, transaction.pattern
     if state == pb.UNDOING:
-        waiting = (each for each in reversed(transaction.branches) if each.state in _TO_UNDO)
-        return [(pb.UNDO, each) for each in _at_the_front(waiting)]
+        waiting = (branch for branch in reversed(transaction.branches) if branch.state in _TO_UNDO)
+        return [(pb.UNDO, branch) for branch in _at_the_front(waiting)]
     if state == pb.OPEN and pattern != pb.SAGA:
         check = transaction.checking
         return [(pb.CHECK, pb.Branch(resource=transaction.check_resource))] if check else []
-    pending = [each for each in transaction.branches if each.state == pb.BRANCH_PENDING]
+    pending = [branch for branch in transaction.branches if branch.state == pb.BRANCH_PENDING]
     if pattern != pb.JOINED:
-        return [(pb.DO, each) for each in pending[:1]]
+        return [(pb.DO, branch) for branch in pending[:1]]
     # Confirming an AT branch only deletes its undo log, so it waits for no other branch.
-    of_at = [each for each in pending if each.mode == pb.AT]
-    others = _at_the_front(each for each in pending if each.mode != pb.AT)
-    return [(pb.CONFIRM, each) for each in (*of_at, *others)]
+    of_at = [branch for branch in pending if branch.mode == pb.AT]
+    others = _at_the_front(branch for branch in pending if branch.mode != pb.AT)
+    return [(pb.CONFIRM, branch) for branch in (*of_at, *others)]
 
 
 def _at_the_front(waiting: Iterator[pb.Branch]) -> list[pb.Branch]:
@@ -55,19 +55,19 @@ def _at_the_front(waiting: Iterator[pb.Branch]) -> list[pb.Branch]:
     first = next(waiting, None)
     if first is None:
         return []
-    return [first, *takewhile(lambda each: first.independent and each.independent, waiting)]
+    return [first, *takewhile(lambda branch: first.independent and branch.independent, waiting)]
 
 
 def remaining(transaction: pb.Transaction) -> list[pb.Branch]:
     """Return the branches of a decided transaction that still need an order."""
     states = _TO_UNDO if transaction.state == pb.UNDOING else (pb.BRANCH_PENDING,)
-    return [each for each in transaction.branches if each.state in states]
+    return [branch for branch in transaction.branches if branch.state in states]
 
 
 def has_taken_effect(transaction: pb.Transaction) -> bool:
     """Whether an initiator has nothing left to wait for."""
     if transaction.state == pb.COMMITTING:
-        return all(each.mode == pb.AT for each in remaining(transaction))
+        return all(branch.mode == pb.AT for branch in remaining(transaction))
     return transaction.state in ENDED or transaction.cause == pb.REUSED
 
 
@@ -84,8 +84,10 @@ def can_time_out(transaction: pb.Transaction) -> bool:
 
 def why_it_cannot_commit(transaction: pb.Transaction) -> str:
     """Name a branch that has failed in phase one, or has not finished it; else return ""."""
-    trying = (each.resource for each in transaction.branches if each.trying)
-    return transaction.spoiled or next((f"the try of {each} did not end" for each in trying), "")
+    trying = (branch.resource for branch in transaction.branches if branch.trying)
+    return transaction.spoiled or next(
+        (f"the try of {resource} did not end" for resource in trying), ""
+    )
 
 
 def report(transaction: pb.Transaction, branch: pb.Branch, outcome: pb.ReportRequest) -> None:
@@ -114,7 +116,9 @@ def decide(transaction: pb.Transaction, *, commit: bool, cause: pb.Cause, reason
         return
     if transaction.pattern != pb.JOINED:
         # A saga's step in progress may have run, whatever its worker has answered so far.
-        pending = [each for each in transaction.branches if each.state == pb.BRANCH_PENDING]
+        pending = [
+            candidate for candidate in transaction.branches if candidate.state == pb.BRANCH_PENDING
+        ]
         for branch in pending[1:] if transaction.pattern == pb.SAGA else pending:
             branch.state = pb.BRANCH_SKIPPED
 
@@ -169,7 +173,9 @@ def record(
 
 
 def _may_reopen(saga: pb.Transaction) -> bool:
-    has_undone = any(each.state in (pb.BRANCH_UNDONE, pb.BRANCH_SETTLED) for each in saga.branches)
+    has_undone = any(
+        branch.state in (pb.BRANCH_UNDONE, pb.BRANCH_SETTLED) for branch in saga.branches
+    )
     return saga.cause in (pb.DEADLINE, pb.WORKER) and not has_undone
 
 
@@ -193,7 +199,7 @@ def advance(transaction: pb.Transaction, time_ms: int) -> None:
     elif not left and transaction.pattern == pb.SAGA:
         transaction.state, transaction.cause, transaction.stuck = pb.COMMITTED, pb.WORKER, ""
     elif not transaction.held:
-        failures = (f"{each.resource}: {each.failure}" for each in left if each.failure)
+        failures = (f"{branch.resource}: {branch.failure}" for branch in left if branch.failure)
         transaction.stuck = next(failures, "")
 
 
@@ -210,13 +216,15 @@ def status_of(transaction: pb.Transaction) -> pb.Status:
         resent=transaction.resent,
         results=results_of(transaction),
         awaits_xa=transaction.state == pb.COMMITTING
-        and any(each.mode == pb.XA for each in remaining(transaction)),
+        and any(branch.mode == pb.XA for branch in remaining(transaction)),
     )
 
 
 def results_of(transaction: pb.Transaction) -> list[pb.StepResult]:
     """Return what the steps of a saga or message have returned so far."""
-    if transaction.pattern == pb.JOINED or not any(each.result for each in transaction.branches):
+    if transaction.pattern == pb.JOINED or not any(
+        branch.result for branch in transaction.branches
+    ):
         return []
     seen, results = Counter[str](), []
     for step in transaction.branches:

@@ -31,11 +31,9 @@ class InitiatorRights:
             reach = call.reach_of(BEGIN)
             # A pattern matches its own text, so this asks whether a grant has the namespace.
             own = (
-                (each._replace(namespace=self._namespace) for each in reach.patterns)
-                if reach
-                else ()
+                (key._replace(namespace=self._namespace) for key in reach.patterns) if reach else ()
             )
-            if not any(call.allows(BEGIN, each) for each in own):
+            if not any(call.allows(BEGIN, key) for key in own):
                 self.check([_ALL])
 
     def allows(self, resource: str) -> bool:
@@ -70,11 +68,13 @@ class InitiatorRights:
     def visible(self, status: pb.Status) -> pb.Status:
         """Remove the results of resources that the caller may not name."""
         if self.is_limited and status.results:
-            allowed = [each for each in status.results if self.allows(each.resource)]
+            allowed = [result for result in status.results if self.allows(result.resource)]
             status.ClearField("results")
             status.results.extend(allowed)
         return status
 
 
 def _named(check_resource: str, steps: Iterable[pb.Step | pb.Branch]) -> list[str]:
-    return [each for each in (check_resource, *(step.resource for step in steps)) if each]
+    return [
+        resource for resource in (check_resource, *(step.resource for step in steps)) if resource
+    ]

@@ -319,7 +319,9 @@ class TransactionService:
             if transaction.state in progress.ENDED:
                 self.ended[transaction.pattern, transaction.state] += 1
             if key in self._waits:
-                for wait in [each for each in self._waits[key] if each.is_ready(transaction)]:
+                for wait in [
+                    waiting for waiting in self._waits[key] if waiting.is_ready(transaction)
+                ]:
                     self._end_wait(wait)
 
     def _follow(self, key: str, transaction: pb.Transaction, *, is_inherited: bool = False) -> None:
@@ -407,7 +409,7 @@ class TransactionService:
 
     def obstacle(self, key: str, transaction: pb.Transaction) -> str:
         """Say why a transaction's due orders have not been carried out, if that is known."""
-        attempts = {each.number: each for each in self.dispatcher.attempts(key)}
+        attempts = {order.number: order for order in self.dispatcher.attempts(key)}
         for _, branch in progress.due(transaction):
             if (tried := attempts.get(branch.number)) is None:
                 continue

@@ -150,14 +150,14 @@ async def grant_service(
         _expiry_ms(expires),
     )
     needs = ServiceNeeds(key, dubbo_group=dubbo_group, **{k: words_in(v) for k, v in lists.items()})
-    role, token = least_role(needs, [Grant(*_grant(each)) for each in more]), None
+    role, token = least_role(needs, [Grant(*_grant(text)) for text in more]), None
     async with connected(target) as registry:
         administration = AccessAdministration(registry)
         stored = change_from_wire((await administration.show()).state).roles
         secret = None if kubernetes is None else PodSecret.of(kubernetes, target)
-        before = next((each for each in stored if each.name == role.name), None)
+        before = next((other for other in stored if other.name == role.name), None)
         click.echo("\n".join(grant_lines(role, before)), err=True)
-        await check_granted(registry, (each.namespace for each in role.grants))
+        await check_granted(registry, (grant.namespace for grant in role.grants))
         if not dry_run:
             if not replace and grants_differ(role, before):
                 raise InvalidArgumentError(
@@ -202,20 +202,24 @@ async def list_users(target: Target) -> int:
         print_json(
             [
                 {
-                    "name": it.name,
-                    "roles": list(it.roles),
-                    "disabled": it.disabled,
-                    "sso": it.sso,
-                    "imported": it.imported,
+                    "name": user.name,
+                    "roles": list(user.roles),
+                    "disabled": user.disabled,
+                    "sso": user.sso,
+                    "imported": user.imported,
                 }
-                for it in state.users
+                for user in state.users
             ]
         )
     else:
         marks = ("disabled", "sso", "imported")
         rows = [
-            (it.name, ", ".join(it.roles), " ".join(each for each in marks if getattr(it, each)))
-            for it in state.users
+            (
+                user.name,
+                ", ".join(user.roles),
+                " ".join(mark for mark in marks if getattr(user, mark)),
+            )
+            for user in state.users
         ]
         print_table(("USER", "ROLES", ""), rows)
     return EXIT_OK
@@ -288,8 +292,10 @@ async def convert_users(target: Target, names: Sequence[str], everybody: bool) -
     async with connected(target) as registry:
         administration = AccessAdministration(registry)
         if everybody:
-            names = [it.name for it in (await administration.show()).state.users if it.imported]
-        results = [await administration.convert_user(each) for each in names]
+            names = [
+                user.name for user in (await administration.show()).state.users if user.imported
+            ]
+        results = [await administration.convert_user(name) for name in names]
     return print_done(target, " ".join(results) or "There are no users from Nacos.")
 
 
@@ -306,9 +312,9 @@ async def remove_user(target: Target, name: str) -> int:
             click.echo(f"warning: could not look for open proposals: {error.message}", err=True)
             pending = []
     if left := [
-        f"{each.number} for {each.namespace}/{each.group}/{each.name}"
-        for each in pending
-        if person_of(each.version.author) == name and each.state in ("open", "outdated")
+        f"{proposal.number} for {proposal.namespace}/{proposal.group}/{proposal.name}"
+        for proposal in pending
+        if person_of(proposal.version.author) == name and proposal.state in ("open", "outdated")
     ]:
         sentence += f" Its proposals can no longer be approved: {visible(', '.join(left))}."
     return print_done(target, sentence)
@@ -456,8 +462,8 @@ async def list_roles(target: Target) -> int:
     else:
         rows = [
             (f"{name} (built in)", "*", "*", ", ".join(actions))
-            for each in installed(CommandComponents).values()
-            for name, actions in each.roles.items()
+            for components in installed(CommandComponents).values()
+            for name, actions in components.roles.items()
         ]
         rows += [("admin (built in)", "*", "*", "all")]
         rows += [

@@ -83,7 +83,9 @@ async def sessions(target: Target, id_prefix: str, client_name: str, limit: int)
                 break
     _print_failed(page)
     if target.json:
-        print_json({"sessions": [_session_document(each) for each in found], "more": bool(after)})
+        print_json(
+            {"sessions": [_session_document(session) for session in found], "more": bool(after)}
+        )
         return EXIT_OK
     if not found:
         click.echo("No such sessions." if id_prefix or client_name else "No sessions.", err=True)
@@ -92,16 +94,16 @@ async def sessions(target: Target, id_prefix: str, client_name: str, limit: int)
         ("SESSION", "CLIENT", "ADDRESS", "STATE", "HEARD", "INSTANCES", "SUBSCRIPTIONS", "NODES"),
         [
             (
-                Cell(each.session_id[:12], "strong"),
-                each.client_name or "-",
-                each.address or "-",
-                _state(each),
-                f"{duration_text(each.heard_ms)} ago",
-                str(each.instances),
-                str(each.subscriptions),
-                ",".join(str(node.node_id) for node in each.nodes),
+                Cell(session.session_id[:12], "strong"),
+                session.client_name or "-",
+                session.address or "-",
+                _state(session),
+                f"{duration_text(session.heard_ms)} ago",
+                str(session.instances),
+                str(session.subscriptions),
+                ",".join(str(node.node_id) for node in session.nodes),
             )
-            for each in found
+            for session in found
         ],
         right=("INSTANCES", "SUBSCRIPTIONS"),
     )
@@ -122,7 +124,7 @@ def _state(session: SessionStatus) -> Cell:
         return Cell(f"lease, {duration_text(session.ttl_ms)}", "good")
     if session.connected:
         return Cell(f"connected {duration_text(session.connected_ms)}", "good")
-    closed_ms = max(each.closed_ms for each in session.nodes)
+    closed_ms = max(node.closed_ms for node in session.nodes)
     return Cell("lost" if closed_ms else "elsewhere", "warn")
 
 
@@ -141,15 +143,15 @@ def _session_document(session: SessionStatus) -> dict[str, object]:
         "protected": session.is_protected,
         "nodes": [
             {
-                "node": each.node_id,
-                "connected": each.connected,
-                "heard_ms": each.heard_ms,
-                "closed_ms": each.closed_ms,
-                "shards": each.shards,
-                "instances": each.instances,
-                "subscriptions": each.subscriptions,
+                "node": node.node_id,
+                "connected": node.connected,
+                "heard_ms": node.heard_ms,
+                "closed_ms": node.closed_ms,
+                "shards": node.shards,
+                "instances": node.instances,
+                "subscriptions": node.subscriptions,
             }
-            for each in session.nodes
+            for node in session.nodes
         ],
     }
 
@@ -255,8 +257,8 @@ def _line(event: Event) -> str:
         text = f"{event.key.group}/{text}"
     if event.instance_id != event.address:
         text += f" at {event.address}"
-    for each in event.changes:
-        text += f", {each.name} {each.before or '-'} -> {each.after or '-'}"
+    for change in event.changes:
+        text += f", {change.name} {change.before or '-'} -> {change.after or '-'}"
     by = f"  by {event.session_id[:12]}" if event.session_id else ""
     return f"{when}  {kind}  {visible(text)}{toned(by, 'dim', sys.stdout)}"
 
@@ -279,8 +281,8 @@ def _event_document(event: Event) -> dict[str, object]:
             "session_id": event.session_id,
             "author": event.author,
             "changes": [
-                {"name": each.name, "before": each.before, "after": each.after}
-                for each in event.changes
+                {"name": change.name, "before": change.before, "after": change.after}
+                for change in event.changes
             ],
         }
     else:

@@ -121,11 +121,11 @@ async def _follow(reader: AuditTail, target: Target, newest: int, count: int | N
             if not began:
                 raise
             entries = []
-        for each in entries:
+        for entry in entries:
             if target.json:
-                print_json(_document(each))
+                print_json(_document(entry))
             else:
-                print(line_of(each))
+                print(line_of(entry))
             printed += 1
             if printed == count:
                 return
@@ -155,7 +155,7 @@ async def _list(
             after, stopped_at_ms = page.next_after, max(stopped_at_ms, page.stopped_at_ms)
             if not after or len(found) >= limit:
                 break
-        authors = await shown_authors(registry, (each.who for each in found))
+        authors = await shown_authors(registry, (entry.who for entry in found))
     for node, why in failed.items():
         click.echo(f"Node {node} did not answer: {why}", err=True)
     if stopped_at_ms:
@@ -163,10 +163,10 @@ async def _list(
         click.echo(f"{warning} Narrow it, or read audit*.jsonl in the data directories.", err=True)
     if target.json:
         more = bool(after or stopped_at_ms)
-        print_json({"entries": [_document(each) for each in found], "more": more})
+        print_json({"entries": [_document(entry) for entry in found], "more": more})
         return EXIT_OK
-    for each in reversed(found):
-        print(line_of(each, authors[each.who]))
+    for entry in reversed(found):
+        print(line_of(entry, authors[entry.who]))
     if not found:
         click.echo("No audit entry matches.", err=True)
     return EXIT_OK
@@ -220,6 +220,7 @@ def _document(each: native_pb2.AuditEntry) -> dict[str, object]:
         "outcome": each.outcome,
         "detail": each.detail,
         "changes": [
-            {"name": one.name, "before": one.before, "after": one.after} for one in each.changes
+            {"name": field.name, "before": field.before, "after": field.after}
+            for field in each.changes
         ],
     }

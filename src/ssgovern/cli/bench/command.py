@@ -102,18 +102,18 @@ async def bench(target: Target, connections: int, in_flight: int, seconds: float
     columns = ("WORKLOAD", "CONNECTIONS", "IN FLIGHT", "PER SECOND", "P50", "P99", "MAX")
     rows = [
         (
-            one.what,
-            str(one.connections),
-            str(one.in_flight),
-            f"{one.per_second:,.0f}",
-            f"{one.p50_ms:.2f} ms",
-            f"{one.p99_ms:.2f} ms",
-            f"{one.max_ms:.2f} ms",
+            figures.what,
+            str(figures.connections),
+            str(figures.in_flight),
+            f"{figures.per_second:,.0f}",
+            f"{figures.p50_ms:.2f} ms",
+            f"{figures.p99_ms:.2f} ms",
+            f"{figures.max_ms:.2f} ms",
         )
-        for one in results
+        for figures in results
     ]
     print_table(columns, rows, right=columns[1:])
-    if moved := sum(one.moves for one in results):
+    if moved := sum(figures.moves for figures in results):
         click.echo(f"{counted(moved, 'session')} had to follow a shard to another primary.")
     click.echo("No acknowledged registration was lost.")
     return EXIT_OK

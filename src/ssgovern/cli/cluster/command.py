@@ -97,7 +97,7 @@ async def status_(target: Target) -> int:
 
 async def _members_among(target: Target) -> list[str]:
     reached = await connectivity.reach_all(target, connectivity.given_addresses(target))
-    return [each.address for each in reached if not each.failed and each.cluster_id]
+    return [result.address for result in reached if not result.failed and result.cluster_id]
 
 
 def show_status(found: ClusterStatus, health: Health) -> None:

@@ -106,9 +106,9 @@ async def _rotate(target: Target) -> int:
         return EXIT_OK
     rows = [(str(n.node_id), n.name, _accepts(n), _place(n)) for n in nodes]
     print_table(("ID", "NAME", "ACCEPTS", "FROM"), rows, right=("ID",))
-    for each in nodes:
-        if each.fault:
-            click.echo(f"- node {each.node_id}: {each.file} {each.fault}")
+    for secrets in nodes:
+        if secrets.fault:
+            click.echo(f"- node {secrets.node_id}: {secrets.file} {secrets.fault}")
     click.echo()
     for line in step.lines:
         click.echo(line)

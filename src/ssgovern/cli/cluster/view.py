@@ -29,8 +29,8 @@ def health_cell(health: Health) -> Cell:
 def advice_of(health: Health) -> list[str]:
     """Return one line for each finding."""
     return [
-        f"{each.problem}{f' ({each.detail})' if each.detail else ''}: {each.remedy}"
-        for each in health.findings
+        f"{finding.problem}{f' ({finding.detail})' if finding.detail else ''}: {finding.remedy}"
+        for finding in health.findings
     ]
 
 
@@ -203,7 +203,7 @@ def status_document(status: ClusterStatus, health: Health) -> dict[str, object]:
     document["health"] = health.word
     document["sentence"] = health.sentence
     document["advice"] = advice_of(health)
-    document["findings"] = [each.document() for each in health.findings]
+    document["findings"] = [finding.document() for finding in health.findings]
     document["nodes"] = [
         {**dataclasses.asdict(node), "version": health.versions.get(node.node_id, "")}
         for node in status.nodes

@@ -83,7 +83,7 @@ async def _verdict(stage: Stage, progress: _Progress) -> None:
     stage.scene("Back to the rollout: the second try of v2")
     await wait_for("the end of the rollout", has_ended)
     code, rollout = await progress.child.gone(), await stage.read(_ROLLOUT)
-    causes = [each["cause"] for each in rollout["events"] if each["state"] == "reverting"]
+    causes = [event["cause"] for event in rollout["events"] if event["state"] == "reverting"]
     await stage.children[BAD_VERSION].stop()
     failed = outcomes(await stage.shoppers.crowd("GET", "/", users(8), at_once=8))[FAILED]
     verified(
@@ -101,7 +101,7 @@ async def _bad_configuration(stage: Stage) -> None:
 
     async def alarm() -> Any:
         alarms = (await stage.read("alarms?service=orders"))["alarms"]
-        return next((each for each in alarms if each["phase"] == "firing"), None)
+        return next((candidate for candidate in alarms if candidate["phase"] == "firing"), None)
 
     stage.scene(
         "An alarm: detect a bad configuration change, and undo it",

@@ -119,7 +119,10 @@ class ShopDemonstration(Demonstration):
                 await stage.children[title].start()
             if len(self._nodes) > 1:
                 await until(
-                    registry, self._nodes, lambda it: is_served(it, self._nodes), "form a cluster"
+                    registry,
+                    self._nodes,
+                    lambda status: is_served(status, self._nodes),
+                    "form a cluster",
                 )
             await registry.configuration.publish(SETTINGS, "currency: USD\n")
             await self._registered(registry)
@@ -148,7 +151,7 @@ class ShopDemonstration(Demonstration):
         for title in _ROLES:
             url, child = self._stage.urls[title], self._stage.children[title]
             async with registry.subscribe(title.partition("-")[0]) as view:
-                while not any(url.endswith(f":{each.port}") for each in view.instances):
+                while not any(url.endswith(f":{instance.port}") for instance in view.instances):
                     if not child.is_alive or time.monotonic() > deadline_s:
                         raise click.ClickException(
                             f"{child.name} did not start:\n{child.log_tail()}"

@@ -96,10 +96,10 @@ class BridgeReport:
     def from_instance(cls, instance: Instance) -> BridgeReport:
         """Read a report. Operators can edit instances, so a malformed number counts as 0."""
         values: dict[str, Any] = {}
-        for each in fields(cls)[1:]:
-            text = instance.metadata.get(each.name, "")
+        for field in fields(cls)[1:]:
+            text = instance.metadata.get(field.name, "")
             is_number = text.isdecimal() and len(text) < 15
-            values[each.name] = text if each.default == "" else int(text) if is_number else 0
+            values[field.name] = text if field.default == "" else int(text) if is_number else 0
         return cls(instance.id, **values)
 
 
@@ -107,4 +107,4 @@ async def bridge_reports(registry: Registry) -> list[BridgeReport]:
     """Return the reports of the moves that are not finished."""
     system = registry._scoped(REPORTS.namespace, None)
     listed = await system.get(REPORTS.service, group=REPORTS.group)
-    return [BridgeReport.from_instance(each) for each in listed]
+    return [BridgeReport.from_instance(instance) for instance in listed]

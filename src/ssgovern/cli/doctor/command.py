@@ -83,7 +83,7 @@ def _document(found: Examination) -> dict[str, object]:
         "faults": found.faults,
         "health": None if found.health is None else found.health.word,
         "versions": {} if found.health is None else dict(found.health.versions),
-        "findings": [each.document() for each in found.findings],
+        "findings": [finding.document() for finding in found.findings],
     }
 
 
@@ -93,14 +93,14 @@ def _show(found: Examination) -> None:
         facts = {"health": health_cell(found.health), "version": by_node(found.health.versions)}
     print_facts(facts | {name: visible(text) for name, text in found.notes.items()})
     alike: dict[tuple[str, str], list[Finding]] = {}
-    for each in sorted(found.findings, key=lambda each: LEVELS.index(each.level)):
-        alike.setdefault((each.level, each.check), []).append(each)
+    for finding in sorted(found.findings, key=lambda finding: LEVELS.index(finding.level)):
+        alike.setdefault((finding.level, finding.check), []).append(finding)
     for (level, check), some in alike.items():
         label = toned(f"{level.upper():<8}", _TONES[level], sys.stdout)
         shown = some if len(some) <= _ALIKE_MAX else some[:_EXAMPLES]
-        for each in shown:
-            click.echo(f"\n{label}  {visible(each.problem)}  [{visible(check)}]")
-            for line in filter(None, (each.detail, f"-> {each.remedy}")):
+        for finding in shown:
+            click.echo(f"\n{label}  {visible(finding.problem)}  [{visible(check)}]")
+            for line in filter(None, (finding.detail, f"-> {finding.remedy}")):
                 click.echo(f"{'':<10}{visible(line)}")
         if more := len(some) - len(shown):
             click.echo(f"\n{label}  and {more} more of [{visible(check)}]: --json lists them all")
@@ -119,12 +119,12 @@ def bundle_of(found: Examination) -> dict[str, object]:
     status = None
     if found.status is not None:
         status = dataclasses.asdict(found.status) | {"cluster_id": found.status.cluster_id.hex()}
-    findings = [dataclasses.replace(each, detail="") for each in found.findings]
+    findings = [dataclasses.replace(finding, detail="") for finding in found.findings]
     return {
         "written": datetime.now(UTC).isoformat(timespec="seconds"),
         "command_line": f"ss-govern {__version__}, Python {platform.python_version()}",
         **_document(dataclasses.replace(found, findings=findings)),
-        "nodes": [_node_document(each) for each in found.reports],
+        "nodes": [_node_document(report) for report in found.reports],
         "status": status,
     }
 
@@ -136,5 +136,5 @@ def _node_document(report: pb.NodeReport) -> dict[str, object]:
     facts.pop("secrets", None)
     settings = sorted(report.facts.settings.items())
     facts["settings"] = {key: without_fingerprint(value) for key, value in settings}
-    facts["metrics"] = [each for each in report.facts.metrics.splitlines() if each[:1] != "#"]
+    facts["metrics"] = [line for line in report.facts.metrics.splitlines() if line[:1] != "#"]
     return document

@@ -106,7 +106,7 @@ class Reached(NamedTuple):
 async def reach_all(target: Target, addresses: Iterable[str]) -> list[Reached]:
     """Connect to all addresses concurrently."""
     async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(_reach(target, each)) for each in addresses]
+        tasks = [group.create_task(_reach(target, address)) for address in addresses]
     return [task.result() for task in tasks]
 
 
@@ -187,31 +187,31 @@ def check_reached(
 ) -> Iterator[Finding]:
     """Check that the given and the advertised addresses all lead to this cluster."""
     owners = {node.address: node.node_id for node in status.nodes or status.awaited}
-    for each in (*given, *advertised):
-        nodes = [owners[each.address]] if each.address in owners else []
+    for result in (*given, *advertised):
+        nodes = [owners[result.address]] if result.address in owners else []
         whose = f"advertised by {named(nodes)}" if nodes else "given with --server"
-        if each.failed:
-            yield each.finding(whose, nodes)
-        elif each.is_joining:
+        if result.failed:
+            yield result.finding(whose, nodes)
+        elif result.is_joining:
             if status.nodes:
-                problem = f"the node at {each.address} ({whose}) has not joined the cluster yet"
+                problem = f"the node at {result.address} ({whose}) has not joined the cluster yet"
                 remedy = (
                     "a new cluster takes a few seconds to form: run `doctor` again. If this lasts,"
                     " the node's log says what it waits for."
                 )
                 yield Finding("forming", "warning", problem, remedy, nodes=tuple(nodes))
-        elif status.nodes and each.cluster_id != status.cluster_id:
+        elif status.nodes and result.cluster_id != status.cluster_id:
             yield Finding(
                 "other-cluster",
                 "warning",
-                f"the node at {each.address} ({whose}) stands alone, or is in another cluster",
+                f"the node at {result.address} ({whose}) stands alone, or is in another cluster",
                 (
                     "clients of that node see different data. If the address is wrong,"
                     " correct it. Otherwise give that node this cluster's [cluster] section,"
                     " and move its data_dir aside. If its id was used in this cluster before,"
                     " it needs a new id: see docs/en/operate/cluster.md, Replace a dead node."
                 ),
-                f"its cluster id is {each.cluster_id.hex() or 'not set'}",
+                f"its cluster id is {result.cluster_id.hex() or 'not set'}",
                 tuple(nodes),
             )
 

@@ -52,7 +52,7 @@ class Examination:
     @property
     def faults(self) -> int:
         """The number of findings that are more than advice."""
-        return sum(each.level != "advice" for each in self.findings)
+        return sum(finding.level != "advice" for finding in self.findings)
 
 
 async def examine(target: Target, depth: pb.HealthDepth) -> Examination:
@@ -60,19 +60,19 @@ async def examine(target: Target, depth: pb.HealthDepth) -> Examination:
     # An unreadable token is the caller's mistake, and must not count against the nodes.
     token_of(target.token, b"")
     given = await connectivity.reach_all(target, connectivity.given_addresses(target))
-    clusters = Counter(each.cluster_id for each in given if not each.failed)
+    clusters = Counter(result.cluster_id for result in given if not result.failed)
     if not clusters:
         return Examination([replace(e.finding("given with --server"), level="bad") for e in given])
-    cluster_id = max(clusters, key=lambda each: (bool(each), clusters[each]))
+    cluster_id = max(clusters, key=lambda cluster: (bool(cluster), clusters[cluster]))
     servers = [e.address for e in given if not e.failed and e.cluster_id == cluster_id]
     async with connected(replace(target, server=",".join(servers))) as registry:
         found, is_admin = await _ask_nodes(registry, depth)
         status, facts = found.status, facts_of(found.reports)
         assert status is not None, "a node has answered"
-        known = {each.address for each in given}
-        if joining := [each.address for each in given if each.is_joining]:
+        known = {result.address for result in given}
+        if joining := [result.address for result in given if result.is_joining]:
             # The cluster may have formed since these nodes were asked.
-            given = [each for each in given if not each.is_joining]
+            given = [result for result in given if not result.is_joining]
             given += await connectivity.reach_all(target, joining)
         # A node that stands alone advertises no address.
         advertised = [n.address for n in status.nodes if n.live and n.address not in known]
@@ -101,7 +101,7 @@ async def _ask_nodes(registry: Registry, depth: pb.HealthDepth) -> tuple[Examina
     health = health_of(status, from_wire(answer.findings), dict(answer.versions))
     findings = [*health.findings, *denied]
     if facts := facts_of(answer.reports):
-        ahead_ms = time.time() * 1000 - median_low(each.answered_ms for each in facts.values())
+        ahead_ms = time.time() * 1000 - median_low(node.answered_ms for node in facts.values())
         if abs(ahead_ms) > _OWN_SKEW_MS_MAX:
             problem = f"the nodes' clocks and this machine's differ by {span(ahead_ms)}"
             findings.append(Finding("clock-skew", "warning", problem, "synchronize them."))
@@ -115,7 +115,7 @@ async def _check_contents(
     registry: Registry, status: ClusterStatus, found: Examination
 ) -> list[Finding]:
     facts = facts_of(found.reports)
-    times = [each.answered_ms for each in facts.values()] or [int(time.time() * 1000)]
+    times = [node.answered_ms for node in facts.values()] or [int(time.time() * 1000)]
     try:
         names = await namespaces_of(registry)
     except SsGovernError as error:
@@ -142,7 +142,7 @@ async def _check_contents(
 
 async def _run(name: str, check: DoctorCheck, visit: DoctorVisit) -> list[Finding]:
     try:
-        return [each async for each in check(visit)]
+        return [finding async for finding in check(visit)]
     except SsGovernError as error:
         return [_not_checked(name, error)]
 
@@ -161,8 +161,8 @@ async def _access(visit: DoctorVisit) -> AsyncIterator[Finding]:
         name: [action for grant in role.grants for action in grant.actions]
         for name, role in BUILT_IN.items()
     }
-    for each in check_access(state, built_in, visit.facts, visit.now_ms):
-        yield each
+    for finding in check_access(state, built_in, visit.facts, visit.now_ms):
+        yield finding
 
 
 async def _denials(visit: DoctorVisit) -> AsyncIterator[Finding]:
@@ -175,5 +175,5 @@ async def _denials(visit: DoctorVisit) -> AsyncIterator[Finding]:
     except SsGovernError as error:
         yield replace(_not_checked("the audit log", error), level="advice")
         return
-    for each in check_denials(page.entries, visit.now_ms):
-        yield each
+    for denial in check_denials(page.entries, visit.now_ms):
+        yield denial

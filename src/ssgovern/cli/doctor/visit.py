@@ -44,16 +44,16 @@ class DoctorVisit(NamedTuple):
     def spans_machines(self) -> bool:
         """Whether the cluster has several nodes, and other machines can reach them."""
         nodes = self.status.nodes
-        return len(nodes) > 1 and not all(is_loopback(host_of(each.address)) for each in nodes)
+        return len(nodes) > 1 and not all(is_loopback(host_of(node.address)) for node in nodes)
 
     def served_by(self, protocol: str) -> list[Registry]:
         """Return the clients of the namespaces that a protocol's port serves on some node."""
         names = {
-            each.settings.get(f"{protocol}.namespace")
-            for each in self.facts.values()
-            if each.settings.get(f"{protocol}.port", "0") != "0"
+            node.settings.get(f"{protocol}.namespace")
+            for node in self.facts.values()
+            if node.settings.get(f"{protocol}.port", "0") != "0"
         }
-        return [each for each in self.namespaces if each.namespace in names]
+        return [registry for registry in self.namespaces if registry.namespace in names]
 
 
 DoctorCheck = Callable[[DoctorVisit], AsyncIterator[Finding]]

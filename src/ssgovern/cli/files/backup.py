@@ -193,7 +193,7 @@ def access_text(manifest: Manifest) -> str:
     if not saved.users and not saved.tokens:
         return "no users or tokens"
     counts = ((saved.users, "user"), (saved.tokens, "token"), (saved.roles, "role"))
-    return ", ".join(counted(*each) for each in counts)
+    return ", ".join(counted(*count) for count in counts)
 
 
 async def _write(
@@ -316,7 +316,7 @@ async def report_taken(registry: Registry) -> str:
     answers, errors = split_errors(results)
     if answers:
         return ""
-    why = next((each.message for each in errors.values()), "no node is known")
+    why = next((error.message for error in errors.values()), "no node is known")
     return f"The backup is complete, but the cluster has not recorded its time: {why}"
 
 

@@ -115,7 +115,7 @@ def _free_label(out: Path, host: str) -> str:
         name = re.sub(r"[^A-Za-z0-9.-]", "_", host)[:50]
         labels = chain([name], (f"{name}-{number}" for number in count(2)))
     taken = {path.stem for path in out.iterdir() if path.suffix in (".pem", ".key")}
-    return next(each for each in labels if f"node-{each}" not in taken)
+    return next(label for label in labels if f"node-{label}" not in taken)
 
 
 def _authority(out: Path, now: datetime.datetime, made: list[Path]) -> CertifiedKey:

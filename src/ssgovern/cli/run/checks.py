@@ -94,12 +94,14 @@ class Readiness:
         # Try each address in turn, because the program might not listen on all of them.
         hosts = (host,) if host else (*_LOCAL, *((self.host,) if self.host else ()))
         fault = ""
-        for each in hosts:
+        for address in hosts:
             try:
-                return await asyncio.open_connection(each, port, ssl=context, limit=LINE_BYTES_MAX)
+                return await asyncio.open_connection(
+                    address, port, ssl=context, limit=LINE_BYTES_MAX
+                )
             except UnicodeError:
                 # Encoding the host name failed, because a DNS label is empty or too long.
-                return f"{each!r} is not a valid host name"
+                return f"{address!r} is not a valid host name"
             except OSError as error:
                 # Prefer the OS's error text, because asyncio's message would repeat the address.
                 reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)

@@ -63,7 +63,7 @@ async def keep_registered(
 
 async def first(*coroutines: Coroutine[object, object, object]) -> None:
     """Run coroutines until one of them is done, then cancel the others."""
-    tasks = [asyncio.create_task(each) for each in coroutines]
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
     done, others = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     for task in others:
         task.cancel()

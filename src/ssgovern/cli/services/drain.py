@@ -75,18 +75,18 @@ def show_subscribers(target: Target, kind: str, name: str, found: ServiceSubscri
                 "group": target.group_name,
                 kind: name,
                 "revision": revision,
-                "subscribers": [_document(each) for each in found.subscribers],
+                "subscribers": [_document(subscriber) for subscriber in found.subscribers],
                 "unanswered": list(found.unanswered),
             }
         )
         return EXIT_OK
     if found.subscribers:
         columns: tuple[str, ...] = ("CLIENT", "ADDRESS", "NODE", "SESSION", "REVISION", "BEHIND")
-        if any(each.version or each.rejection for each in found.subscribers):
+        if any(subscriber.version or subscriber.rejection for subscriber in found.subscribers):
             columns += ("VERSION", "REJECTED")
         print_table(
             columns,
-            [_row(each)[: len(columns)] for each in found.subscribers],
+            [_row(subscriber)[: len(columns)] for subscriber in found.subscribers],
             right=("REVISION", "BEHIND", "VERSION"),
         )
     else:
@@ -99,9 +99,9 @@ def show_subscribers(target: Target, kind: str, name: str, found: ServiceSubscri
 def print_warnings(name: str, subscribers: Iterable[Subscriber]) -> None:
     """Print the likely mistakes that programs have found in the version that they use."""
     by_warning: dict[str, list[Subscriber]] = {}
-    for each in subscribers:
-        if each.warning:
-            by_warning.setdefault(each.warning, []).append(each)
+    for subscriber in subscribers:
+        if subscriber.warning:
+            by_warning.setdefault(subscriber.warning, []).append(subscriber)
     for warning, rows in islice(by_warning.items(), _NAMED_MAX):
         who = _names(tuple(rows), len(rows))
         click.echo(f"warning: {visible(name)}: {visible(warning)}: {who}", err=True)
@@ -216,7 +216,7 @@ async def warn_if_none_left(target: Target, registry: Registry, service: str) ->
         instances = await registry.get(service, group=target.group_name)
     except SsGovernError:
         return  # The change is made, even if its author may not list instances.
-    if not any(each.available and each.weight for each in instances):
+    if not any(instance.available and instance.weight for instance in instances):
         click.echo(f"warning: {visible(service)} has no instance left in traffic", err=True)
 
 
@@ -227,8 +227,8 @@ async def id_of(target: Target, registry: Registry, service: str, given: str) ->
     except PermissionDeniedError:
         # An id needs no right to read.
         return given
-    ids = [each.id for each in instances if each.address == given]
-    if not ids or any(each.id == given for each in instances):
+    ids = [instance.id for instance in instances if instance.address == given]
+    if not ids or any(instance.id == given for instance in instances):
         return given
     if len(ids) > 1:
         raise InvalidArgumentError(
@@ -265,10 +265,12 @@ async def _counting_programs(registry: Registry, release: Release) -> Release:
     except SsGovernError:
         # The change is made, and needs no right to read.
         return release
-    nodes = sum(each.client_name == NODE_CLIENT_NAME for each in found.subscribers)
+    nodes = sum(subscriber.client_name == NODE_CLIENT_NAME for subscriber in found.subscribers)
     drained, gone = (
-        None if each is None else replace(each, subscribers=max(0, each.subscribers - nodes))
-        for each in (release.drained, release.gone)
+        None
+        if delivery is None
+        else replace(delivery, subscribers=max(0, delivery.subscribers - nodes))
+        for delivery in (release.drained, release.gone)
     )
     return replace(release, drained=drained, gone=gone)
 
@@ -354,9 +356,9 @@ def _delivery_document(delivery: Delivery | None) -> dict[str, object] | None:
         "epoch": delivery.position.epoch,
         "revision": delivery.position.revision,
         "subscribers": delivery.subscribers,
-        "lacking": [_document(each) for each in delivery.lacking],
+        "lacking": [_document(subscriber) for subscriber in delivery.lacking],
         "lacking_total": delivery.lacking_total,
-        "rejected": [_document(each) for each in delivery.rejected],
+        "rejected": [_document(subscriber) for subscriber in delivery.rejected],
         "rejected_total": delivery.rejected_total,
         "silent_total": delivery.silent_total,
         "unanswered": list(delivery.unanswered),
@@ -374,7 +376,9 @@ def print_unconfirmed(delivery: Delivery) -> None:
 def warn_of_dead_nodes(registry: Registry) -> None:
     """Say after a wait that it has not covered the clients that have just lost their node."""
     shard_map = registry._session.map
-    if dead := [str(each) for each in sorted(shard_map.nodes) if not shard_map.is_live(each)]:
+    if dead := [
+        str(node_id) for node_id in sorted(shard_map.nodes) if not shard_map.is_live(node_id)
+    ]:
         click.echo(
             f"warning: node {', '.join(dead)} is down. If that began within the last minute, its"
             " clients may not have reconnected yet: they are not counted, and lack the change.",
@@ -402,7 +406,10 @@ def missing(delivery: Delivery) -> str:
 
 
 def _names(rows: tuple[Subscriber, ...], total: int) -> str:
-    named = [f"{visible(each.client_name)} at {each.address}" for each in rows[:_NAMED_MAX]]
+    named = [
+        f"{visible(subscriber.client_name)} at {subscriber.address}"
+        for subscriber in rows[:_NAMED_MAX]
+    ]
     more = total - len(named)
     return ", ".join(named) + (f" and {more} more" if more > 0 else "")
 

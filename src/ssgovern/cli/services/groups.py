@@ -37,12 +37,14 @@ async def other_groups(target: Target, registry: Registry, service: str) -> list
     except SsGovernError as error:
         click.echo(f"warning: other groups were not searched: {visible(error.message)}", err=True)
         return []
-    return sorted({each.group for each in listed if each.service == service} - {target.group_name})
+    return sorted(
+        {summary.group for summary in listed if summary.service == service} - {target.group_name}
+    )
 
 
 def group_advice(service: str, groups: list[str]) -> str:
     """Return the sentence that names the option to add."""
-    options = " or ".join(f"-g {each}" for each in groups)
+    options = " or ".join(f"-g {group}" for group in groups)
     return visible(f"{service} is registered in {' and '.join(groups)}: pass {options}")
 
 

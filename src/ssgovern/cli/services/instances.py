@@ -293,7 +293,7 @@ async def update(
 ) -> int:
     """Change the given fields of INSTANCE of SERVICE."""
     given = (weight, status, enabled)
-    if all(each is None for each in given) and not (meta or unset or clear_meta or reset):
+    if all(value is None for value in given) and not (meta or unset or clear_meta or reset):
         raise click.UsageError("nothing to change: pass at least one of the options")
     async with connected(target) as registry, naming_group(target, registry, service):
         instance = await registry.update(

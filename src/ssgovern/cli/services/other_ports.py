@@ -35,13 +35,13 @@ async def print_other_ports(
         click.echo(f"warning: could not check whether {service} has a Dubbo port too", err=True)
         return
     state, flag = ("out of", "--enable") if is_enabled else ("in", "--disable")
-    for group, each in found:
-        if each.enabled != is_enabled:
-            kind = "Dubbo" if is_of_dubbo(each.metadata) else "HTTP"
-            words = shlex.join(["ss-govern", "update", service, each.id, flag])
+    for group, instance in found:
+        if instance.enabled != is_enabled:
+            kind = "Dubbo" if is_of_dubbo(instance.metadata) else "HTTP"
+            words = shlex.join(["ss-govern", "update", service, instance.id, flag])
             warning = (
-                f"warning: the {kind} port {each.address} stays {state} traffic. If it belongs to"
-                f" the same process, run `{words}{place_options(key.namespace, group)}`."
+                f"warning: the {kind} port {instance.address} stays {state} traffic. If it belongs"
+                f" to the same process, run `{words}{place_options(key.namespace, group)}`."
             )
             click.echo(visible(warning), err=True)
 
@@ -50,13 +50,14 @@ async def _other_ports(
     registry: Registry, key: ServiceKey, instance_id: str
 ) -> list[tuple[str, Instance]]:
     own = await registry.get(key.service, group=key.group)
-    if (named := next((each for each in own if each.id == instance_id), None)) is None:
+    if (named := next((instance for instance in own if instance.id == instance_id), None)) is None:
         return []
-    listed = [each.key for each in await registry.services(key.service)]
+    listed = [service.key for service in await registry.services(key.service)]
     services = {key: own, **await other_registrations(registry, key, own, listed)}
     return [
-        (place.group, each)
+        (place.group, instance)
         for place, instances in services.items()
-        for each in instances
-        if each.host == named.host and is_of_dubbo(each.metadata) != is_of_dubbo(named.metadata)
+        for instance in instances
+        if instance.host == named.host
+        and is_of_dubbo(instance.metadata) != is_of_dubbo(named.metadata)
     ]

@@ -98,7 +98,7 @@ class AppMetricReader:
             return await self._read_range(set())
         self._range_ms = self._end_ms - _KNOWN_MS, self._end_ms
         recent = await self._metrics(points=3)
-        services = {self._service, *(each.service for each in recent.metrics)} - {""}
+        services = {self._service, *(metric.service for metric in recent.metrics)} - {""}
         until_ms = (self._end_ms - (recent.delay_ms or _USUAL_DELAY_MS)) // _STEP_MS * _STEP_MS
         found: dict[Subject, AlarmReading] = {}
         for window_s in windows_s(self._when):
@@ -120,7 +120,7 @@ class AppMetricReader:
         values, unsure = self._values(found), self._unsure(found)
         if when.metric == "counter":
             # If a new series was refused, a counter may be absent although it is sent.
-            sure = services - {each.service for each in found.dropped}
+            sure = services - {loss.service for loss in found.dropped}
             for subject in sorted({*found.senders, *await self._other_senders()}):
                 if subject[0] in sure:
                     values.setdefault(subject, 0.0)
@@ -167,11 +167,13 @@ class AppMetricReader:
         """Return the services whose figures would be wrong, and note the reasons."""
         name = self._when.name
         dropped = {e.service for e in found.dropped if e.what != ANY_METRIC or e.why == "storage"}
-        for each in sorted(dropped):
-            self.limits_hit.append(AlarmSentence.DROPPED(name, each))
-        others = {each.service: each.kind for each in found.metrics if not self._fits(each.kind)}
-        for each, kind in others.items():
-            self.problems.append(AlarmSentence.WRONG_KIND(name, each, kind))
+        for service in sorted(dropped):
+            self.limits_hit.append(AlarmSentence.DROPPED(name, service))
+        others = {
+            metric.service: metric.kind for metric in found.metrics if not self._fits(metric.kind)
+        }
+        for service, kind in others.items():
+            self.problems.append(AlarmSentence.WRONG_KIND(name, service, kind))
         return dropped | others.keys()
 
     async def _other_senders(self) -> set[Subject]:
@@ -180,14 +182,14 @@ class AppMetricReader:
         if self._by == "instance":
             return set()
         logs = await self._query(queries.SignsQuery, sign="logs", is_summed=True)
-        logged = {(each.service, each.version if self._by else "") for each in logs.signs}
+        logged = {(count.service, count.version if self._by else "") for count in logs.signs}
         return logged | (await self._calls("callee")).keys()
 
     async def _rates(self, counts: dict[Subject, float]) -> dict[Subject, float]:
         when, (since_ms, until_ms) = self._when, self._range_ms
         if when.stat != "per-call":
             unit_ms = 60_000 if when.stat == "per-minute" else 1_000
-            return {each: count * unit_ms / (until_ms - since_ms) for each, count in counts.items()}
+            return {key: count * unit_ms / (until_ms - since_ms) for key, count in counts.items()}
         calls = await self._calls("callee") | await self._calls("caller")
         ratios = {
             k: counts[k] / n for k, n in calls.items() if k in counts and n >= when.of_at_least
@@ -202,9 +204,9 @@ class AppMetricReader:
             found = await self._query(PartsQuery, side=side, by=by, lane=lane)
             assert isinstance(found, CallParts), "the query declares this type"
             calls = {
-                (service, each.name if self._by else ""): each.calls
+                (service, named_calls.name if self._by else ""): named_calls.calls
                 for service, parts in found.of_services.items()
-                for each in parts
+                for named_calls in parts
             }
             self._counted[key] = +Counter(calls)
         return self._counted[key]
@@ -218,6 +220,6 @@ class AppMetricReader:
         query = kind.model_validate({"since": since, "until": until, **scope, **fields})
         focus = self._lane_focus | {"is_whole": True, "is_confirmed": self._is_confirmed}
         answer = await self._ask(query.focused(**focus))
-        self.problems += [AlarmSentence.MISSING_DATA(each.id) for each in answer.missing]
+        self.problems += [AlarmSentence.MISSING_DATA(collector.id) for collector in answer.missing]
         self._is_complete &= not answer.missing
         return answer

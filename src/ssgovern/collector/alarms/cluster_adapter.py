@@ -69,7 +69,7 @@ class RealAlarmCluster:
     async def is_running(self, collector: str) -> bool:
         """Whether another collector is registered and available."""
         found = await find_collectors(self._registry.capability("telemetry"))
-        return any(each.id == collector and each.is_available for each in found)
+        return any(address.id == collector and address.is_available for address in found)
 
     async def silences(self) -> Sequence[AlarmSilence]:
         """Return the present silences."""
@@ -131,9 +131,9 @@ class RealAlarmCluster:
             lambda token, shards: pb.AlarmDocumentsRequest(page_token=token, shards=shards),
             pb.AlarmDocumentsResponse,
             lambda page: page.documents,
-            lambda each: key_from_wire(each.item),
+            lambda entry: key_from_wire(entry.item),
         )
-        revisions = {key_from_wire(each.item): each.revision for each in listed}
+        revisions = {key_from_wire(entry.item): entry.revision for entry in listed}
         self._documents = {k: v for k, v in self._documents.items() if revisions.get(k) == v[0]}
         alarms: dict[RuleKey, AlarmRule] = {}
         switches: list[PlacedSwitch] = []

@@ -250,7 +250,7 @@ class AlarmEvaluator:
         listed = watching.watched_rules(ledger, rules, measured, skipped_s)
         listed += holding.switches_without_alarm(rules)
         if len(listed) > limits.ALARMS_RULES_LISTED_MAX:
-            listed.sort(key=lambda each: not each.problem)
+            listed.sort(key=lambda rule: not rule.problem)
         ledger.rules = listed[: limits.ALARMS_RULES_LISTED_MAX]
         ledger.fine_versions = watching.fine_versions(ledger, rules)
         self._change_problems = []
@@ -279,8 +279,12 @@ class AlarmEvaluator:
 
     async def _add_changes(self, ledger: AlarmLedger, last_id: int, now_ms: int) -> None:
         new = [e for e in ledger.events if e.id > last_id and e.id == e.episode]
-        new = [each for each in new if each.messages and each.service != EVERY]
-        new.sort(key=lambda each: LEVELS.index(each.level))
+        new = [
+            alarm_event
+            for alarm_event in new
+            if alarm_event.messages and alarm_event.service != EVERY
+        ]
+        new.sort(key=lambda alarm_event: LEVELS.index(alarm_event.level))
         # Mark the events first, because a lookup may fail or be cancelled.
         for event in new:
             event.lacks_changes = True
@@ -335,7 +339,9 @@ class AlarmEvaluator:
         await self._maybe_refresh(ledger)
 
     def _settle(self, ledger: AlarmLedger, results: Mapping[str, SendResult]) -> None:
-        repeatable = [name for name, each in self._known.receivers.items() if each.repeat_if_unsure]
+        repeatable = [
+            name for name, receiver in self._known.receivers.items() if receiver.repeat_if_unsure
+        ]
         outbox.settle(ledger, results, repeatable, self._cluster.wall_ms())
 
     async def _maybe_refresh(self, ledger: AlarmLedger) -> None:
@@ -355,7 +361,7 @@ class AlarmEvaluator:
         self._refresh_problems = problems
 
     async def _change_switches(self, ledger: AlarmLedger) -> None:
-        for hold in [each for each in ledger.holds if each.stage != "hold"]:
+        for hold in [switch_hold for switch_hold in ledger.holds if switch_hold.stage != "hold"]:
             on = hold.stage == "throw"
             try:
                 done = await self._cluster.set_switch(hold, on=on)
@@ -422,10 +428,14 @@ def _fitting_content(ledger: AlarmLedger) -> bytes:
 
 def _urgent_part(ledger: AlarmLedger) -> object:
     sendables: list[Sendable] = [*ledger.events, *ledger.notices]
-    messages = [(e.id, each.status, each.attempts) for e in sendables for each in e.messages]
-    holds = [(each.rule_id, each.stage, each.calm_since_ms, each.problem) for each in ledger.holds]
-    rules = [(each.service, each.name, each.problem, each.has_gap) for each in ledger.rules]
-    receivers = [(each, ledger.receiver_namespaces.get(each)) for each in ledger.receivers]
+    messages = [
+        (e.id, message.status, message.attempts) for e in sendables for message in e.messages
+    ]
+    holds = [(hold.rule_id, hold.stage, hold.calm_since_ms, hold.problem) for hold in ledger.holds]
+    rules = [(rule.service, rule.name, rule.problem, rule.has_gap) for rule in ledger.rules]
+    receivers = [
+        (receiver, ledger.receiver_namespaces.get(receiver)) for receiver in ledger.receivers
+    ]
     return ledger.last_id, messages, holds, rules, [*receivers, *ledger.problems]
 
 
@@ -436,10 +446,10 @@ def _lasting_part(ledger: AlarmLedger) -> bytes:
     only if alarms or rules are added or removed.
     """
     alarms = [
-        (each.key, each.progress.phase, each.progress.streak_s, each.value)
-        for each in ledger.stored().alarms
+        (alarm.key, alarm.progress.phase, alarm.progress.streak_s, alarm.value)
+        for alarm in ledger.stored().alarms
     ]
-    fine = [each.ok for each in ledger.rules], ledger.fine_versions, ledger.expected
+    fine = [rule.ok for rule in ledger.rules], ledger.fine_versions, ledger.expected
     return repr((alarms, fine)).encode()
 
 

@@ -23,7 +23,7 @@ _Samples = dict[tuple[str, str], tuple[int, float]]
 
 
 def _keyed(samples: Iterable[LatestSample]) -> _Samples:
-    return {(each.name, each.labels): (each.time_ms, each.value) for each in samples}
+    return {(sample.name, sample.labels): (sample.time_ms, sample.value) for sample in samples}
 
 
 def _sender(samples: _Samples, end_ms: int) -> SampleSender:
@@ -33,7 +33,9 @@ def _sender(samples: _Samples, end_ms: int) -> SampleSender:
 
 def sender_of(samples: Iterable[LatestSample], end_ms: int) -> SampleSender:
     """Return a sender as the interval that ends at `end_ms` sees it."""
-    return _sender(_keyed(each for each in samples if each.time_ms >= end_ms - HELD_MS), end_ms)
+    return _sender(
+        _keyed(sample for sample in samples if sample.time_ms >= end_ms - HELD_MS), end_ms
+    )
 
 
 class HeldSamples:
@@ -59,12 +61,14 @@ class HeldSamples:
     ) -> dict[Subject, SampleSender]:
         """Add the samples of the window, and return all processes."""
         since_ms, held, renewed = end_ms - HELD_MS, self._held, {}
-        expiring = [key for key, each in held.items() if each[1] < since_ms and key not in news]
+        expiring = [key for key, entry in held.items() if entry[1] < since_ms and key not in news]
         for key in (*news, *expiring):
             samples = (held.pop(key)[0] if key in held else {}) | _keyed(news.get(key, ()))
-            if samples := {name: each for name, each in samples.items() if each[0] >= since_ms}:
+            if samples := {
+                name: sample for name, sample in samples.items() if sample[0] >= since_ms
+            }:
                 sender = renewed[key] = _sender(samples, end_ms)
                 later = SampleSender(sender.readings, (), sender.computed)
                 held[key] = samples, min(samples.values())[0], later
         self._through_ms = end_ms if is_complete else 0
-        return {key: each[2] for key, each in held.items()} | renewed
+        return {key: entry[2] for key, entry in held.items()} | renewed

@@ -61,13 +61,16 @@ def update_holds(
     switch is left as it is.
     """
     firing = {
-        (each.namespace, service, each.name, marked)
-        for each in ledger.alarms
+        (tracked_alarm.namespace, service, tracked_alarm.name, marked)
+        for tracked_alarm in ledger.alarms
         for marked in (True, False, None)
-        if _progress(each, data, marked=marked).phase in ("firing", "clearing")
-        for service in (each.service, EVERY)
+        if _progress(tracked_alarm, data, marked=marked).phase in ("firing", "clearing")
+        for service in (tracked_alarm.service, EVERY)
     }
-    before = {(each.namespace, each.group, each.rule_id): each for each in ledger.holds}
+    before = {
+        (switch_hold.namespace, switch_hold.group, switch_hold.rule_id): switch_hold
+        for switch_hold in ledger.holds
+    }
     # A hold records that an alarm keeps a switch on. Reserve room for the existing holds: if a new
     # one evicted an old one, the old one's switch would never be turned off.
     ledger.holds, room = [], limits.ALARMS_HOLDS_MAX - len(before)
@@ -97,11 +100,11 @@ def switches_without_alarm(rules: AlarmRules) -> list[WatchedRule]:
     """List the switches whose field `auto` names an alarm rule that does not exist."""
     return [
         WatchedRule(
-            namespace=each.namespace,
-            service=each.service,
-            name=each.rule.name,
-            problem=AlarmSentence.NO_ALARM(each.rule.auto.alarm),
+            namespace=switch.namespace,
+            service=switch.service,
+            name=switch.rule.name,
+            problem=AlarmSentence.NO_ALARM(switch.rule.auto.alarm),
         )
-        for each in rules.switches
-        if each.rule.auto is not None and _alarm_of(each, rules) is None
+        for switch in rules.switches
+        if switch.rule.auto is not None and _alarm_of(switch, rules) is None
     ]

@@ -26,9 +26,9 @@ class InstanceCounts:
     async def read(self, registry: Registry, wanted: Collection[str]) -> Counter[str]:
         """Return the count of each wanted name, over all groups. No names mean all of them."""
         by_name: defaultdict[str, frozenset[ServiceSummary]] = defaultdict(frozenset)
-        for each in await registry.services():
-            if each.service in wanted or not wanted:
-                by_name[each.service] |= {each}
+        for service in await registry.services():
+            if service.service in wanted or not wanted:
+                by_name[service.service] |= {service}
         known = self._known = {e: self._known[e] for e in by_name.values() if e in self._known}
         for name, groups in by_name.items():
             if groups not in known:
@@ -37,12 +37,12 @@ class InstanceCounts:
 
 
 async def _count(registry: Registry, name: str, groups: Collection[ServiceSummary]) -> int:
-    listed = sum(each.available for each in groups)
+    listed = sum(service.available for service in groups)
     is_interface = name.startswith(PROVIDERS)
-    if listed == sum(each.instances for each in groups) and (listed < 2 or is_interface):
+    if listed == sum(service.instances for service in groups) and (listed < 2 or is_interface):
         return listed
     read = [await registry.get(name, group=group) for group in sorted(e.group for e in groups)]
-    counted = [each for instances in read for each in instances if _is_counted(each)]
+    counted = [instance for instances in read for instance in instances if _is_counted(instance)]
     return len(counted) if is_interface else count_processes(counted)
 
 

@@ -42,5 +42,7 @@ class LaneMembers:
                     else:
                         self._members.pop((summary.service, name), None)
         since_ms = now_ms - _REMEMBERED_MS
-        self._members = {key: each for key, each in self._members.items() if each[1] > since_ms}
+        self._members = {
+            key: member for key, member in self._members.items() if member[1] > since_ms
+        }
         return {key: lane for key, (lane, _) in self._members.items()}

@@ -87,7 +87,7 @@ async def measure(
                 # The registry knows only the present, so this counts for the latest interval only.
                 names = {*_services_of(counted)}
                 found[starts_ms[-1]][namespace].instances = await instances(namespace, names)
-            if any(each.metric == readings.LINK_AGE for each in needed):
+            if any(condition.metric == readings.LINK_AGE for condition in needed):
                 found[starts_ms[-1]][namespace].link_ages_s = await link_ages(namespace)
             members = await _lane_members(lanes, namespace, problems)
             for start_ms in starts_ms:
@@ -106,7 +106,7 @@ async def measure(
                     await measurer.add_marking()
                 problems |= dict.fromkeys(measurer.problems)
                 limits_hit |= dict.fromkeys(measurer.limits_hit)
-            if any(each.metric == readings.STUCK for each in needed):
+            if any(condition.metric == readings.STUCK for condition in needed):
                 found[starts_ms[-1]][namespace].stuck = _by_service(await stuck(namespace))
         except (LimitExceededError, DeadlineExceededError) as error:
             limits_hit[AlarmSentence.QUERY_FAILED(error.message)] = None
@@ -145,8 +145,8 @@ def _route_parts(needed: Needed) -> list[str]:
     parts = set[str]()
     for when in needed:
         wanted = split_negated(when.only)[0] if when.on == "route" else ()
-        texts = (each.strip("*") for each in wanted or [""])
-        parts.update(each if is_literal(each) else "" for each in texts)
+        texts = (pattern.strip("*") for pattern in wanted or [""])
+        parts.update(text if is_literal(text) else "" for text in texts)
     return [] if "" in parts else sorted(parts)
 
 
@@ -157,7 +157,7 @@ def _with_few_calls(
     few = {
         service
         for (service, _), sides in called.items()
-        if max(each.calls for each in sides) < when.of_at_least
+        if max(figures.calls for figures in sides) < when.of_at_least
     }
     if EVERY in services:
         return few if called else services
@@ -176,14 +176,16 @@ class _IntervalMeasurer:
         interval = self._interval
         for (on, lane, marked), some in grouped(needed, lambda e: (e.on, e.lane, e.marked)).items():
             calls = interval.calls if marked else interval.unmarked_calls
-            await self._add_windows(on, lane, {each: needed[each] for each in some}, calls)
+            await self._add_windows(
+                on, lane, {condition: needed[condition] for condition in some}, calls
+            )
         interval.is_complete = bool(needed) and not self.problems
-        window_s = max((readings.windows_s(each)[-1] for each in needed), default=0)
+        window_s = max((readings.windows_s(condition)[-1] for condition in needed), default=0)
         for name in dict.fromkeys(n for e in needed for n in readings.OF_RULES.get(e.metric, ())):
             fields = {"name": name, "points": _POINTS_MAX}
             found = await self._query(queries.SampleSeriesQuery, 1000 * window_s, **fields)
-            interval.of_rules[name] = [each for each in found.series if each.name == name]
-        refusing = [each for each in needed if each.metric == "refused-ratio"]
+            interval.of_rules[name] = [series for series in found.series if series.name == name]
+        refusing = [condition for condition in needed if condition.metric == "refused-ratio"]
         windows_s = {s for when in refusing for s in (STEP_S, *readings.windows_s(when))}
         for window_s in sorted(windows_s, reverse=True):
             counted = await self._query(queries.RuleCountsQuery, 1000 * window_s)
@@ -203,7 +205,7 @@ class _IntervalMeasurer:
                     wanted[when] = services
                 elif window_s in longer_s:
                     wanted[when] = _with_few_calls(when, services, calls[on, lane, first_s])
-            if wanted := {when: each for when, each in wanted.items() if each}:
+            if wanted := {when: collection for when, collection in wanted.items() if collection}:
                 calls[on, lane, window_s] = await self._read_window(on, lane, window_s, wanted)
         if merged := sorted(service for service, part in calls[on, lane, STEP_S] if part == OTHER):
             named = ", ".join(merged[:_NAMED_MAX])
@@ -217,19 +219,19 @@ class _IntervalMeasurer:
         focus = {
             "services": _services_of(needed),
             "route_parts": _route_parts(needed),
-            "has_marked": all(each.marked for each in needed),
+            "has_marked": all(condition.marked for condition in needed),
             "is_outside_lanes": not lane,
         }
         # Counts by instance have no lane, so their readings select the instances.
         lane = "" if lane == EVERY or on == "instance" else lane
         for side in ("callee", "caller"):
             answer = await self._query(kind, 1000 * window_s, focus, by=on, side=side, lane=lane)
-            for each in answer.groups:
-                found[each.name, ""].append(each)
+            for calls in answer.groups:
+                found[calls.name, ""].append(calls)
             of_services = answer.of_services if isinstance(answer, CallParts) else {}
             for service, parts in of_services.items():
-                for each in (each for each in parts if each.name):
-                    found[service, each.name].append(each)
+                for calls in (named_calls for named_calls in parts if named_calls.name):
+                    found[service, calls.name].append(calls)
         return dict(found)
 
     async def add_marking(self) -> None:
@@ -239,8 +241,8 @@ class _IntervalMeasurer:
             for sign in (OWN_MARKS, OLD_MARKS)
         ]
         if not old.missing:
-            self._interval.marking = {it.service for it in own.signs} - {
-                it.service for it in old.signs
+            self._interval.marking = {count.service for count in own.signs} - {
+                count.service for count in old.signs
             }
 
     async def add_logs(self, needed: Collection[AlarmCondition]) -> None:
@@ -277,17 +279,21 @@ class _IntervalMeasurer:
                 (of_machines if is_of_machines else of_processes)[name].update(services)
         if of_machines:
             focus = {"names": list(of_machines), "has_placement": has_placement}
-            for each in (await self._query(queries.MachinesQuery, _PLACEMENT_MS, focus)).machines:
-                interval.machines[each.machine] = sender_of(each.samples, interval.end_ms)
-                interval.placement[each.machine] = each.services
+            for machine in (
+                await self._query(queries.MachinesQuery, _PLACEMENT_MS, focus)
+            ).machines:
+                interval.machines[machine.machine] = sender_of(machine.samples, interval.end_ms)
+                interval.placement[machine.machine] = machine.services
             await self._add_machine_lanes()
         processes: dict[Subject, list[LatestSample]] = defaultdict(list)
         window_ms = held.begin(of_processes, interval.end_ms)
         for is_for_all, names in grouped(of_processes, lambda e: EVERY in of_processes[e]).items():
             named = set() if is_for_all else {e for name in names for e in of_processes[name]}
             focus = {"names": names, "services": sorted(named)}
-            for one in (await self._query(queries.RuntimesQuery, window_ms, focus)).runtimes:
-                processes[one.service, one.instance] += [e for e in one.samples if e.name in names]
+            for runtime in (await self._query(queries.RuntimesQuery, window_ms, focus)).runtimes:
+                processes[runtime.service, runtime.instance] += [
+                    e for e in runtime.samples if e.name in names
+                ]
         interval.processes = held.add(processes, interval.end_ms, is_complete=not self.problems)
 
     async def _add_machine_lanes(self) -> None:
@@ -312,5 +318,5 @@ class _IntervalMeasurer:
         answer = await self._ask(
             kind.model_validate(scope | fields).focused(is_whole=True, **focus or {})
         )
-        self.problems += [AlarmSentence.MISSING_DATA(each.id) for each in answer.missing]
+        self.problems += [AlarmSentence.MISSING_DATA(collector.id) for collector in answer.missing]
         return answer

@@ -34,20 +34,23 @@ def queue(
     rules: AlarmRules,
 ) -> bool:
     """Add the new notices to the ledger, oldest first. Return whether there was room for all."""
-    known = {each.id for each in ledger.notices}
-    for notice in sorted(notices, key=lambda each: each.time_ms):
+    known = {queued_notice.id for queued_notice in ledger.notices}
+    for notice in sorted(notices, key=lambda candidate: candidate.time_ms):
         if notice.id in known or notice.time_ms <= ledger.forgotten_ms:
             continue
         known.add(notice.id)
         if not (names := _recipients(notice, receivers, rules)):
             continue
         if len(ledger.notices) >= limits.ALARMS_NOTICES_MAX:
-            oldest = min(ledger.notices, key=lambda each: (is_unsent(each), each.time_ms))
+            oldest = min(
+                ledger.notices,
+                key=lambda queued_notice: (is_unsent(queued_notice), queued_notice.time_ms),
+            )
             if is_unsent(oldest):
                 return False
             ledger.notices.remove(oldest)
             ledger.forgotten_ms = max(ledger.forgotten_ms, oldest.time_ms)
-        messages = [AlarmMessage(receiver=each) for each in names]
+        messages = [AlarmMessage(receiver=name) for name in names]
         ledger.notices.append(QueuedNotice(**dict(notice), messages=messages))
     return True
 
@@ -69,7 +72,7 @@ def _recipients(
             return notice.kind in _BY_DEFAULT and name in on_call
         return notice.kind in receiver.notices
 
-    return [name for name, each in receivers.items() if gets(name, each)]
+    return [name for name, receiver in receivers.items() if gets(name, receiver)]
 
 
 def shorten(ledger: AlarmLedger) -> None:

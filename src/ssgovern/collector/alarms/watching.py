@@ -65,14 +65,14 @@ class AlarmRules(NamedTuple):
 
     def in_force(self, now_ms: int) -> Iterator[tuple[RuleKey, AlarmRule]]:
         """Yield the alarm rules that are on and have not ended."""
-        return (each for each in self.alarms.items() if each[1].in_force(now_ms / 1000))
+        return (entry for entry in self.alarms.items() if entry[1].in_force(now_ms / 1000))
 
     def for_switches(self, now_ms: int) -> dict[RuleKey, AlarmRule]:
         """Return the error alarms that switches may follow, changed to ignore marked failures."""
         named = {
-            (each.namespace, name)
-            for each in self.switches
-            if (auto := each.rule.auto) and not auto.marked
+            (switch.namespace, name)
+            for switch in self.switches
+            if (auto := switch.rule.auto) and not auto.marked
             for name in (auto.alarm, auto.alarm.rpartition("/")[2])
         }
         return {
@@ -102,10 +102,14 @@ def evaluate(
     in_force = dict(rules.in_force(end_ms))
     found = _readings(rules, in_force, data)
     measured = set(map(rules.key_of, found))
-    found = {key: each for key, each in found.items() if each.newest is not None}
+    found = {
+        key: alarm_reading
+        for key, alarm_reading in found.items()
+        if alarm_reading.newest is not None
+    }
     for_switches = rules.for_switches(end_ms)
     unmarked = _readings(rules, for_switches, data)
-    alarms = {each.key: each for each in ledger.alarms}
+    alarms = {tracked_alarm.key: tracked_alarm for tracked_alarm in ledger.alarms}
     # A rule that names one service gets an alarm even if that service has reported nothing.
     named = [(*key, "") for key, rule in in_force.items() if key[1] != EVERY and _is_whole(rule)]
     tracked = Counter(key[0] for key in alarms)
@@ -292,12 +296,19 @@ def _announce(
 
     Later events of an episode go to the same receivers as its first event.
     """
-    at = bisect_left(ledger.events, alarm.episode, key=lambda each: each.id)
-    first = next((each for each in ledger.events[at : at + 1] if each.id == alarm.episode), None)
+    at = bisect_left(ledger.events, alarm.episode, key=lambda alarm_event: alarm_event.id)
+    first = next(
+        (
+            alarm_event
+            for alarm_event in ledger.events[at : at + 1]
+            if alarm_event.id == alarm.episode
+        ),
+        None,
+    )
     time_ms = max(ledger.through_ms, alarm.since_ms if alarm.metric == "instances" else 0)
     event = ledger.add_event(alarm, time_ms, change=change, detail=detail)
     if first is not None:
-        receivers = [each.receiver for each in first.messages]
+        receivers = [message.receiver for message in first.messages]
     event.episode, event.fired_ms = (first or event).id, (first or event).time_ms
     event.messages = [AlarmMessage(receiver=name) for name in dict.fromkeys(receivers)]
     alarm.episode = event.episode if change in ("firing", "no-data") else 0
@@ -313,19 +324,21 @@ def remind(ledger: AlarmLedger, rules: AlarmRules) -> None:
     episodes, earlier = defaultdict[int, list[AlarmEvent]](list), set[int]()
     for event in ledger.events:
         episodes[event.episode].append(event)
-    for alarm in (each for each in ledger.alarms if each.progress.phase == "firing"):
+    for alarm in (
+        tracked_alarm for tracked_alarm in ledger.alarms if tracked_alarm.progress.phase == "firing"
+    ):
         remind_ms = rules.alarms[rules.key_of(alarm.key)].remind_s * 1000
         if not 0 < remind_ms <= ledger.through_ms - (alarm.announced_ms or alarm.since_ms):
             continue
         episode = episodes[alarm.episode]
-        statuses = {message.status for each in episode for message in each.messages}
+        statuses = {message.status for alarm_event in episode for message in alarm_event.messages}
         if statuses and statuses.isdisjoint(("waiting", "sending", "silenced")):
-            earlier |= {each.id for each in episode if each.is_reminder}
+            earlier |= {alarm_event.id for alarm_event in episode if alarm_event.is_reminder}
             reminder = _announce(ledger, alarm, "firing", ())
             reminder.is_reminder, reminder.recent_changes = True, episode[0].recent_changes
             reminder.lacks_changes = episode[0].lacks_changes
             reminder.exceptions, reminder.origin = episode[0].exceptions, episode[0].origin
-    ledger.events = [each for each in ledger.events if each.id not in earlier]
+    ledger.events = [alarm_event for alarm_event in ledger.events if alarm_event.id not in earlier]
 
 
 def watched_rules(
@@ -335,7 +348,7 @@ def watched_rules(
     fine = Counter(rules.key_of(e.key) for e in ledger.alarms if e.progress.phase == "ok")
     found = []
     for key, rule in rules.in_force(ledger.through_ms):
-        unknown = ", ".join(each for each in rule.tell if each not in ledger.receivers)
+        unknown = ", ".join(receiver for receiver in rule.tell if receiver not in ledger.receivers)
         problem = unknown and AlarmSentence.UNKNOWN_RECEIVERS(unknown[:200])
         found.append(
             WatchedRule(
@@ -363,10 +376,10 @@ def fine_versions(ledger: AlarmLedger, rules: AlarmRules) -> list[FineVersions]:
         if alarm.progress.phase == "ok" and (key := rules.key_of(alarm.key)) in found:
             found[key].versions.append((alarm.service, alarm.subject))
     kept, room = [], limits.ALARMS_FINE_VERSIONS_MAX
-    for each in sorted(found.values(), key=lambda each: len(each.versions)):
-        room -= max(len(each.versions), 1)
+    for versions in sorted(found.values(), key=lambda candidate: len(candidate.versions)):
+        room -= max(len(versions.versions), 1)
         if room >= 0:
-            kept.append(each)
+            kept.append(versions)
     return kept
 
 

@@ -24,10 +24,10 @@ def settled(calls: CountedCalls, sender: Hashable, book: AddressBook) -> Counted
         cells: dict[int, dict[int, int]] = {}
         for (time_s, cell), count in histogram.items():
             cells.setdefault(time_s, {})[cell] = count
-        for time_s, each in cells.items():
-            intervals.setdefault(time_s, []).append((kind, each))
+        for time_s, counts in cells.items():
+            intervals.setdefault(time_s, []).append((kind, counts))
     return [
-        (kind, {(time_s, cell): count for cell, count in each.items()})
+        (kind, {(time_s, cell): count for cell, count in counts.items()})
         for time_s in sorted(intervals)
-        for kind, each in rule.settled(intervals[time_s])
+        for kind, counts in rule.settled(intervals[time_s])
     ]

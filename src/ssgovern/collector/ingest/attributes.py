@@ -53,10 +53,13 @@ def _plain(value: AnyValue, check: CheckCount) -> object:
     match value.WhichOneof("value"):
         case "array_value":
             check(len(value.array_value.values))
-            return [_plain(each, check) for each in value.array_value.values]
+            return [_plain(element, check) for element in value.array_value.values]
         case "kvlist_value":
             check(len(value.kvlist_value.values))
-            return {each.key: _plain(each.value, check) for each in value.kvlist_value.values}
+            return {
+                attribute.key: _plain(attribute.value, check)
+                for attribute in value.kvlist_value.values
+            }
         case "bytes_value":
             return value.bytes_value.hex()
         case None:
@@ -67,7 +70,7 @@ def _plain(value: AnyValue, check: CheckCount) -> object:
 
 def texts_of(attributes: Iterable[KeyValue], check: CheckCount = _any_count) -> dict[str, str]:
     """Return attributes as text."""
-    return {each.key: text_of(each.value, check) for each in attributes}
+    return {attribute.key: text_of(attribute.value, check) for attribute in attributes}
 
 
 def attributes_of(texts: Mapping[str, str]) -> list[KeyValue]:
@@ -94,15 +97,16 @@ def _cut_attributes(
 ) -> int:
     """Cut long values and remove the attributes that do not fit; return the remaining room."""
     kept = []
-    for each in attributes:
+    for attribute in attributes:
         if room_bytes < 16:
             break
-        if each.ByteSize() > TELEMETRY_VALUE_CHARS_MAX:
-            each = KeyValue(
-                key=short(each.key), value=AnyValue(string_value=cut(text_of(each.value, check)))
+        if attribute.ByteSize() > TELEMETRY_VALUE_CHARS_MAX:
+            attribute = KeyValue(
+                key=short(attribute.key),
+                value=AnyValue(string_value=cut(text_of(attribute.value, check))),
             )
-        if (size := each.ByteSize() + 4) <= room_bytes:
-            kept.append(each.SerializeToString())
+        if (size := attribute.ByteSize() + 4) <= room_bytes:
+            kept.append(attribute.SerializeToString())
             room_bytes -= size
     del attributes[:]
     attributes.extend(map(KeyValue.FromString, kept))
@@ -123,7 +127,9 @@ def cut_span(encoded: bytes, check: CheckCount) -> bytes:
     span.links.extend(links)
     room_bytes = limits.TELEMETRY_RECORD_BYTES_MAX - 4096
     # Leave room for events, which hold the stack trace.
-    saved_bytes = min(sum(each.ByteSize() + 32 for each in span.events), room_bytes // 2)
+    saved_bytes = min(
+        sum(span_event.ByteSize() + 32 for span_event in span.events), room_bytes // 2
+    )
     room_bytes = _cut_attributes(span.attributes, room_bytes - saved_bytes, check) + saved_bytes
     for index, event in enumerate(span.events):
         event.name = short(event.name)

@@ -122,7 +122,9 @@ def call_of(naming: bytes) -> SpanCall:
 
 def _call_of(naming: bytes) -> SpanCall:
     pairs = Span.FromString(naming).attributes
-    texts = texts_of(each for each in pairs if each.value.WhichOneof("value") not in _NESTED)
+    texts = texts_of(
+        attribute for attribute in pairs if attribute.value.WhichOneof("value") not in _NESTED
+    )
 
     def first(keys: tuple[str, ...]) -> str:
         return short(next((texts[key] for key in keys if texts.get(key)), ""))
@@ -177,9 +179,9 @@ def address_in_url(encoded: bytes) -> str:
 
     Old instrumentations of HTTP clients record the address nowhere else.
     """
-    for each in SpanFieldsView.Span.FromString(encoded).attributes[:]:
-        if _is_url(each):
-            url = short(KeyValue.FromString(each).value.string_value)
+    for attribute in SpanFieldsView.Span.FromString(encoded).attributes[:]:
+        if _is_url(attribute):
+            url = short(KeyValue.FromString(attribute).value.string_value)
             return _address_of_origin("/".join(url.split("/", 3)[:3]))
     return ""
 

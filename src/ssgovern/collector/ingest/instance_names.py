@@ -26,7 +26,7 @@ _is_random = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").fullmatc
 
 def marks_in(body: bytes, spans: Iterable[bytes]) -> Iterable[KeyValue]:
     """Return the attributes of the first marked span of a request, if it has one."""
-    marked = (each for each in spans if _ENCODED_MARK in each)
+    marked = (span for span in spans if _ENCODED_MARK in span)
     return Span.FromString(next(marked, b"")).attributes if _ENCODED_MARK in body else ()
 
 

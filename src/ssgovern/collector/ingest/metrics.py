@@ -131,7 +131,7 @@ def _buckets(form: str, point: Any, batch: TelemetryBatch) -> Buckets | None:
         if len(counts) > len(bounds) + 1 or any(map(math.isnan, bounds)):
             return None
         if math.inf in bounds:
-            bounds = [each for each in bounds if each != math.inf]
+            bounds = [bound for bound in bounds if bound != math.inf]
         # The outer buckets are open, and are stored with both ends at the nearest bound, except
         # that a first bucket above zero begins at zero.
         edges = [min(0.0, *bounds[:1]), *bounds, bounds[-1], bounds[-1]] if bounds else []

@@ -74,9 +74,9 @@ def _fields(message: Descriptor, given: object, depth: int) -> dict[str, object]
         if is_repeated and not isinstance(value, list):
             raise ValueError(f"{key} must be an array")
         if inner is None:
-            found[name] = [convert(each) for each in value] if is_repeated else convert(value)
+            found[name] = [convert(element) for element in value] if is_repeated else convert(value)
         elif is_repeated:
-            found[name] = [_fields(inner, each, depth + 1) for each in value]
+            found[name] = [_fields(inner, element, depth + 1) for element in value]
         else:
             found[name] = _fields(inner, value, depth + 1)
     return found
@@ -93,7 +93,7 @@ def _known_fields(message: Descriptor) -> dict[str, tuple[str, bool, Descriptor 
 
 def _converter(field: FieldDescriptor) -> _Convert:
     if field.enum_type is not None:
-        return partial(_enum, {each.name: each.number for each in field.enum_type.values})
+        return partial(_enum, {value.name: value.number for value in field.enum_type.values})
     if field.type == FieldDescriptor.TYPE_BYTES:
         return _id if field.name in _IDS else _base64
     if field.type in (FieldDescriptor.TYPE_DOUBLE, FieldDescriptor.TYPE_FLOAT):

@@ -118,9 +118,9 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
                 _check_attributes(resource, batch)
             if signs:
                 of_scopes = [redacted(spans[:], signs) for spans in of_scopes]
-            encodings = [each for spans in of_scopes for each in spans[:]]
+            encodings = [span for spans in of_scopes for span in spans[:]]
             emitter, counted = under_registered_id(emitter, book, batch, marks_in(body, encodings))
-            names = [each.scope.name for each in resource.scope_spans[:]]
+            names = [scope.scope.name for scope in resource.scope_spans[:]]
             answered: Collection[bytes] = ()
             if _REACTOR_CLIENT in names and _NETTY not in names:
                 answered = set(of_scopes[names.index(_REACTOR_CLIENT)])
@@ -134,10 +134,10 @@ def _by_weight(resource: ResourceSpans, encodings: list[bytes]) -> dict[float, l
     """Group spans by the number of calls that each stands for, according to its sampler."""
     states = [span.trace_state for scope in resource.scope_spans for span in scope.spans[:]]
     groups: dict[float, list[bytes]] = {}
-    for state, each in zip(states, encodings, strict=True):
+    for state, encoding in zip(states, encodings, strict=True):
         found = _THRESHOLD(state[:512])
         rejected = int(found[1], 16) / 16 ** len(found[1]) if found else 0.0
-        groups.setdefault(1 / max(1 - rejected, 1 / _WEIGHT_MAX), []).append(each)
+        groups.setdefault(1 / max(1 - rejected, 1 / _WEIGHT_MAX), []).append(encoding)
     return groups
 
 
@@ -279,8 +279,8 @@ class _EmitterSpans:
             yield routes[names[0]], group
             return
         by_route: dict[str, list[bytes]] = {}
-        for name, each in zip(names, encodings, strict=True):
-            by_route.setdefault(routes[name], []).append(each)
+        for name, encoding in zip(names, encodings, strict=True):
+            by_route.setdefault(routes[name], []).append(encoding)
         for route, some in by_route.items():
             yield route, self._grouped(some)[0][traits]
 
@@ -329,13 +329,13 @@ class _EmitterSpans:
     def _add_unanswered(self, traits: CallTraits, group: SpanGroup) -> None:
         """Add HTTP calls without a status, some of whose outcomes only the whole span shows."""
         by_class: dict[int | None, list[bytes]] = {}
-        for each in group[GROUP_ENCODINGS]:
+        for encoding in group[GROUP_ENCODINGS]:
             status_class = None
-            if not traits[TRAIT_FAILED] and each in self._sender.answered:
+            if not traits[TRAIT_FAILED] and encoding in self._sender.answered:
                 status_class = 2
-            elif self._sender.is_go and _GO_CANCELLED in each:
+            elif self._sender.is_go and _GO_CANCELLED in encoding:
                 status_class = ABANDONED
-            by_class.setdefault(status_class, []).append(each)
+            by_class.setdefault(status_class, []).append(encoding)
         for status_class, some in by_class.items():
             self._add_outgoing(traits, self._grouped(some)[0][traits], status_class=status_class)
 
@@ -376,8 +376,8 @@ class _EmitterSpans:
     def _split_by_url(self, traits: CallTraits, encodings: list[bytes], status: int | None) -> None:
         """Add client spans that name no callee, grouping them by the address in their URL."""
         by_address: dict[str, list[bytes]] = {}
-        for each in encodings:
-            by_address.setdefault(address_in_url(each), []).append(each)
+        for encoding in encodings:
+            by_address.setdefault(address_in_url(encoding), []).append(encoding)
         for address, some in by_address.items():
             self._add_outgoing(traits, self._grouped(some)[0][traits], address, "", status)
 
@@ -386,10 +386,10 @@ class _EmitterSpans:
     ) -> None:
         (kind, failed, _), (numbers, names, encodings, _, _) = traits, group
         if self._has_large:
-            for index, each in enumerate(encodings):
-                if len(each) > limits.TELEMETRY_RECORD_BYTES_MAX:
+            for index, encoding in enumerate(encodings):
+                if len(encoding) > limits.TELEMETRY_RECORD_BYTES_MAX:
                     self._batch.lose(self._emitter, "spans", "cut")
-                    encodings[index] = cut_span(each, self._batch.check_attributes)
+                    encodings[index] = cut_span(encoding, self._batch.check_attributes)
         run = self._emitter_id, kind, failed, peer, route, lane, numbers, names, encodings
         self._batch.spans.add(run)
 

@@ -60,14 +60,14 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
     check_name("service", report.service)
     emitter = _emitter_of(report)
     items = len(report.spans) + len(report.logs) + len(report.samples) + len(report.losses)
-    items += sum(len(each.cells) or 1 for each in (*report.calls, *report.retried))
-    items += sum(len(each.cells) or 1 for each in report.attempts)
-    items += sum(len(each.cells) or 1 for each in (*report.ejected, *report.waiting))
+    items += sum(len(calls.cells) or 1 for calls in (*report.calls, *report.retried))
+    items += sum(len(calls.cells) or 1 for calls in report.attempts)
+    items += sum(len(calls.cells) or 1 for calls in (*report.ejected, *report.waiting))
     if not batch.admits(emitter, "requests", items + len(report.rules)):
         return
-    batch.check_attributes(sum(len(each.attributes) for each in report.spans))
-    batch.check_attributes(sum(len(each.attributes) for each in report.logs))
-    batch.check_attributes(sum(len(each.labels) for each in report.samples))
+    batch.check_attributes(sum(len(reported_span.attributes) for reported_span in report.spans))
+    batch.check_attributes(sum(len(reported_log.attributes) for reported_log in report.logs))
+    batch.check_attributes(sum(len(sample.labels) for sample in report.samples))
     batch.receipt = report.reporter, report.sequence
     skew_ms = batch.now_ms - report.sent_ms
     if not report.sent_ms or abs(skew_ms) <= limits.TELEMETRY_SKEW_MS:
@@ -92,10 +92,16 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
             time_us, log.severity, log.body, log.trace_id, log.span_id, log.lane, texts
         )
         add_log(batch, emitter_id, first_id, fields)
-    for each in report.samples:
-        time_ms = each.time_ms + skew_ms
+    for sample in report.samples:
+        time_ms = sample.time_ms + skew_ms
         add_sample(
-            batch, emitter, each.name, each.labels, time_ms, each.value, is_total=each.is_total
+            batch,
+            emitter,
+            sample.name,
+            sample.labels,
+            time_ms,
+            sample.value,
+            is_total=sample.is_total,
         )
     for counted in report.rules:
         _add_rule(counted, emitter, skew_ms, batch)

@@ -117,14 +117,16 @@ def read_metrics(
         marked = next((e[-1].data_points[-1:] for e in metrics if e[1].name == MARK), ())
         stated = marked[0].attributes if marked else ()
         emitter, counted = under_registered_id(sender, book, batch, stated)
-        deltas = [each[-1] for each in metrics if _is_delta(each[2], each[-1])]
+        deltas = [entry[-1] for entry in metrics if _is_delta(entry[2], entry[-1])]
         own = ProcessMetrics(
             batch, sender, described.identity, emitter.instance, has_deltas=bool(deltas)
         )
         # Micrometer's deltas end with its last whole step, up to a minute before its gauges.
-        timed = deltas or [each[-1] for each in metrics]
+        timed = deltas or [entry[-1] for entry in metrics]
         if keeps_own := bool(deltas) or not skips:
-            times_ns = (point.time_unix_nano for each in timed for point in each.data_points[:1])
+            times_ns = (
+                point.time_unix_nano for series in timed for point in series.data_points[:1]
+            )
             own.add_export(max(times_ns, default=0))
         for scope_name, metric, kind, points in metrics:
             name = metric.name
@@ -136,7 +138,7 @@ def read_metrics(
                 own.add(scope_name, metric, kind)
             else:
                 batch.losses[_SKIPPED] += len(points.data_points)
-    if any(each.is_delta for each in batch.metrics):
+    if any(point.is_delta for point in batch.metrics):
         # Unlike a total, a delta would count twice if its request were sent again.
         source = repr((namespace, address)).encode()
         batch.receipt = hashlib.sha256(source + body).digest()[:16], 0

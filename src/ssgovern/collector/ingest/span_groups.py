@@ -70,10 +70,10 @@ def group_spans(
     described = [span.attributes[:] if SERVER <= span.kind <= CONSUMER else () for span in spans]
     # Spans share most of their attributes, so test each distinct attribute only once.
     outgoing = {
-        each: _ATTRIBUTE_TAG + varint(len(each)) + each
-        for each in filter(_names_outgoing, set[bytes]().union(*described))
+        attribute: _ATTRIBUTE_TAG + varint(len(attribute)) + attribute
+        for attribute in filter(_names_outgoing, set[bytes]().union(*described))
     }
-    incoming = {each: outgoing[each] for each in filter(_names_incoming, outgoing)}
+    incoming = {attribute: outgoing[attribute] for attribute in filter(_names_incoming, outgoing)}
     groups: dict[CallTraits, SpanGroup] = {}
     invalid = corrected = 0
     for span, attributes, encoded in zip(spans, described, encodings, strict=True):

@@ -92,9 +92,11 @@ def span_columns(tables: Iterable[SpanTable]) -> list[Column]:
     *shared, packed, names, encodings = zip(*runs, strict=True)
     numbers, each_index = b"".join(packed), map(_pack_index, range(len(runs)))
     indexes = memoryview(b"".join(map(mul, each_index, map(len, names), strict=False))).cast("q")
-    emitters, kinds, failed, peers, routes, lanes = (IndexedColumn(one, indexes) for one in shared)
+    emitters, kinds, failed, peers, routes, lanes = (
+        IndexedColumn(values, indexes) for values in shared
+    )
     return [
-        *(column_of(numbers, each) for each in (START, TRACE_HI, TRACE_LO, SPAN, PARENT)),
+        *(column_of(numbers, offset) for offset in (START, TRACE_HI, TRACE_LO, SPAN, PARENT)),
         *(emitters, list(chain.from_iterable(names)), kinds, column_of(numbers, DURATION)),
         *(failed, peers, routes, lanes, list(chain.from_iterable(encodings))),
     ]

@@ -56,11 +56,11 @@ class ReportingAgent:
 
     def on_properties(self, pairs: Sequence[SwPair]) -> None:
         """Replace the agent's properties."""
-        given = [(each.key, short(each.value)) for each in pairs[: limits.PAIRS_MAX]]
+        given = [(pair.key, short(pair.value)) for pair in pairs[: limits.PAIRS_MAX]]
         self.attributes = {_ATTRIBUTES[key]: value for key, value in given if key in _ATTRIBUTES}
         # Java's agent repeats the key, and Python's joins the addresses.
-        listed = (each for key, value in given if key == "ipv4" for each in value.split(";"))
-        self.addresses = tuple(each.strip() for each in listed)[:_ADDRESSES_MAX]
+        listed = (part for key, value in given if key == "ipv4" for part in value.split(";"))
+        self.addresses = tuple(part.strip() for part in listed)[:_ADDRESSES_MAX]
         cores = dict(given).get("jvm.cpu.count", "")
         self.jvm.cores = int(cores) if cores.isdecimal() and len(cores) < 6 else 0
 

@@ -79,10 +79,10 @@ class AgentBacklog:
             for (name, signal, sender), requests in waiting.items():
                 agent, index = self.agent(name), self._registrations.index(name.namespace)
                 version = index.version_of(name.service, agent.hosts(sender))
-                for each in requests:
-                    if body := request_of(signal, agent, version, each.messages):
+                for request in requests:
+                    if body := request_of(signal, agent, version, request.messages):
                         delivery = TelemetryDelivery(signal, body, name.namespace, sender=sender)
-                        stores.create_task(self._store(name, delivery, each.items), name="store")
+                        stores.create_task(self._store(name, delivery, request.items), name="store")
                     # Let the ports answer between two steps.
                     await asyncio.sleep(0)
 

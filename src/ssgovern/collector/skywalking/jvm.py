@@ -30,9 +30,9 @@ class JvmSampler:
         for sample in samples:
             self._samples += 1
             self._percent_sum += sample.processor.percent
-            for each in sample.collections[: limits.EVENTS_MAX]:
-                self._collections += _counted(each.count)
-                self._collecting_ms += _counted(each.duration_ms)
+            for collections in sample.collections[: limits.EVENTS_MAX]:
+                self._collections += _counted(collections.count)
+                self._collecting_ms += _counted(collections.duration_ms)
             # The difference is negative after the JVM's clock was set back.
             if abs(sample.time_ms - self._stored_ms) >= limits.JVM_SAMPLE_MS:
                 yield from self._metrics(sample)

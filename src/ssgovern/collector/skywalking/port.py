@@ -189,8 +189,8 @@ class SkyWalkingPort(grpc.GenericRpcHandler):
     def _on_segment_list(self, call: _Call, body: bytes) -> None:
         segments = decode(pb.SwSegmentList, body).segments
         _check_size(len(segments), limits.MESSAGE_ITEMS_MAX)
-        for each in segments:
-            self._on_segment(call, each)
+        for segment in segments:
+            self._on_segment(call, segment)
 
     def _on_log(self, call: _Call, body: bytes) -> None:
         log = decode(pb.SwLog, body)

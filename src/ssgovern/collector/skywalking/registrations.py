@@ -130,18 +130,18 @@ class RegistryCopy:
             if (name := self._wanted.pop()) in kept or len(kept) < limits.NAMESPACES_MAX:
                 kept[name] = now_s
         self._wanted_s = kept
-        self._indexes = {name: each for name, each in self._indexes.items() if name in kept}
+        self._indexes = {name: index for name, index in self._indexes.items() if name in kept}
 
     async def _read(self, namespace: str) -> NamespaceIndex:
         registry = in_namespace(self._registry, namespace)
         last, listed = self._indexes.get(namespace, _EMPTY), {}
-        for each in await registry.services():
-            known = last.listed.get(each.key)
-            if known is None or known[0] != each.revision:
-                instances = await registry.get(each.service, group=each.group)
+        for service in await registry.services():
+            known = last.listed.get(service.key)
+            if known is None or known[0] != service.revision:
+                instances = await registry.get(service.service, group=service.group)
                 known = (
-                    each.revision,
+                    service.revision,
                     [RegisteredPlace(e.host, e.port, version_of(e)) for e in instances],
                 )
-            listed[each.key] = known
+            listed[service.key] = known
         return last if listed == last.listed else NamespaceIndex(listed)

@@ -58,7 +58,7 @@ def span_id(segment_id: str, number: int) -> bytes:
 
 def texts_in(pairs: Sequence[SwPair], names: Mapping[str, str]) -> dict[str, str]:
     """Return pairs as attributes, renamed by `names`. Of two with one key, the later one counts."""
-    return {names.get(each.key, each.key): each.value for each in pairs[: limits.PAIRS_MAX]}
+    return {names.get(pair.key, pair.key): pair.value for pair in pairs[: limits.PAIRS_MAX]}
 
 
 def spans_of(segment: SwSegment) -> Iterator[Span]:
@@ -84,12 +84,12 @@ def spans_of(segment: SwSegment) -> Iterator[Span]:
             span.parent_span_id = span_id(own_id, given.parent_id)
         elif given_id != trace_id.hex():
             texts["skywalking.trace_id"] = short(given_id)
-        for each in given.references[: limits.EVENTS_MAX]:
-            parent = span_id(short(each.segment_id), each.span_id)
-            if not span.parent_span_id and each.trace_id == given_id:
+        for reference in given.references[: limits.EVENTS_MAX]:
+            parent = span_id(short(reference.segment_id), reference.span_id)
+            if not span.parent_span_id and reference.trace_id == given_id:
                 span.parent_span_id = parent
             else:
-                span.links.add(trace_id=stored_id(each.trace_id), span_id=parent)
+                span.links.add(trace_id=stored_id(reference.trace_id), span_id=parent)
         exception = _add_events(span, given)
         if _has_failed(given, texts):
             span.status.code = Status.STATUS_CODE_ERROR

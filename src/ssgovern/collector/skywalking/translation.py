@@ -38,19 +38,19 @@ def request_of(
     if signal == "traces":
         request = traces = ExportTraceServiceRequest()
         spans = traces.resource_spans.add(resource=resource).scope_spans.add().spans
-        for each in messages:
-            spans.extend(spans_of(SwSegment.FromString(each)))
+        for message in messages:
+            spans.extend(spans_of(SwSegment.FromString(message)))
         count = len(spans)
     elif signal == "logs":
         request = logs = ExportLogsServiceRequest()
         records = logs.resource_logs.add(resource=resource).scope_logs.add().log_records
-        records.extend(_record_of(SwLog.FromString(each)) for each in messages)
+        records.extend(_record_of(SwLog.FromString(message)) for message in messages)
         count = len(records)
     else:
         request = samples = ExportMetricsServiceRequest()
         metrics = samples.resource_metrics.add(resource=resource).scope_metrics.add().metrics
-        for each in messages:
-            metrics.extend(agent.jvm.metrics_of(SwJvmSamples.FromString(each).samples))
+        for message in messages:
+            metrics.extend(agent.jvm.metrics_of(SwJvmSamples.FromString(message).samples))
         count = len(metrics)
     return request.SerializeToString() if count else b""
 

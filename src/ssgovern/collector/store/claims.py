@@ -55,7 +55,7 @@ class RequestClaims:
         if self._processes == 1 or not requests:
             return []
         with self._transaction() as connection:
-            rows = [(each, self._number, now_ms // 1000) for each in requests]
+            rows = [(request, self._number, now_ms // 1000) for request in requests]
             added = connection.executemany("insert or ignore into claims values (?, ?, ?)", rows)
             if added.rowcount == len(rows):
                 return []

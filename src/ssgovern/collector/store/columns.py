@@ -99,7 +99,7 @@ def _buffers(kind: type, column: Sequence[Any]) -> list[bytes]:
     elif (text := "".join(column)).isascii():
         values = text.encode()
     else:
-        return _buffers(bytes, [each.encode() for each in column])
+        return _buffers(bytes, [value.encode() for value in column])
     return [struct.pack(f"{len(column) + 1}q", 0, *accumulate(map(len, column))), values]
 
 

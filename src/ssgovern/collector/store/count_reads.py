@@ -106,8 +106,10 @@ def row_source(
     """Choose the resolution at which to read a table, and return the SQL for its rows."""
     marks = marks_of(reader)
     kept = {
-        each.name: max(marks.get(f"kept {each.name}", 0), marks.get(f"kept {table} {each.name}", 0))
-        for each in RESOLUTIONS
+        resolution.name: max(
+            marks.get(f"kept {resolution.name}", 0), marks.get(f"kept {table} {resolution.name}", 0)
+        )
+        for resolution in RESOLUTIONS
     }
     plan = plan_of(scope.since_ms, scope.until_ms, points, kept)
 
@@ -127,7 +129,7 @@ def row_source(
     elif table == "calls" and level == "5m" and not points and kept["1h"] <= first_s < last_s:
         # The whole hours of a total are the same in the hourly rows, which are far fewer.
         parts = [(level, since_s, first_s), ("1h", first_s, last_s), (level, last_s, until_s)]
-    rows = " union all ".join(rows_of(*each) for each in parts)
+    rows = " union all ".join(rows_of(*part) for part in parts)
     names = Conditions()
     names.add("since_s between ? and ?", plan.since_s - NAME_USED_S, plan.until_s + NAME_USED_S)
     return RowSource(plan, rows, names)

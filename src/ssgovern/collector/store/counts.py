@@ -216,14 +216,14 @@ class CountStore:
     def origins(self) -> list[str]:
         """Return the ids of the other directories whose counts were restored or moved here."""
         self.open()
-        return [each.removeprefix(ORIGIN) for each in self._marks if each.startswith(ORIGIN)]
+        return [mark.removeprefix(ORIGIN) for mark in self._marks if mark.startswith(ORIGIN)]
 
     def _load(self, connection: Connection) -> None:
         """Create any missing tables, and load the in-memory state from the database file.
 
         This also runs after a failed commit, because that commit may or may not have taken effect.
         """
-        levels = "".join(_LEVEL_SCHEMA.format(level=each.name) for each in RESOLUTIONS)
+        levels = "".join(_LEVEL_SCHEMA.format(level=resolution.name) for resolution in RESOLUTIONS)
         connection.execute(f"begin; {_SCHEMA} {levels} commit")
 
         def highest(column: str, *tables: str) -> int:
@@ -232,12 +232,12 @@ class CountStore:
 
         self._marks = marks_of(connection)
         self._ran_s = max(self._marks.get(_ALIVE, 0), highest("time_s", "receipts"))
-        rolled = (self._marks.get(f"rolled {each.name}", 0) for each in ROLLED)
+        rolled = (self._marks.get(f"rolled {level.name}", 0) for level in ROLLED)
         written = highest("serial", *(f"{table}_10s" for table in _ROLL))
         self._serial = max(written, *rolled, FIRST_NUMBER)
         if "rolled sums" not in self._marks:
             # The calls that an earlier release has stored are read from the other tables.
-            last_s = highest("time_s", *(f"calls_{each.name}" for each in RESOLUTIONS))
+            last_s = highest("time_s", *(f"calls_{resolution.name}" for resolution in RESOLUTIONS))
             self._set_mark(connection, "kept sums", last_s and last_s + INTERVAL_S)
             self._set_mark(connection, "rolled minutes", self._serial)
             self._set_mark(connection, "rolled sums", self._serial)
@@ -287,9 +287,9 @@ class CountStore:
             calls = self._columns(self._numbered_calls(batches))
             attempts = self._columns(self._numbered_attempts(batches, now_s))
             samples = [row for e in batches if e.samples for row in self._sample_rows(e, totals)]
-            rules = [row for each in batches if each.rules for row in self._rule_rows(each)]
+            rules = [row for batch in batches if batch.rules for row in self._rule_rows(batch)]
             lost, signs = Counter(losses), _signs_of(batches)
-            for loss, count in chain.from_iterable(each.losses.items() for each in batches):
+            for loss, count in chain.from_iterable(batch.losses.items() for batch in batches):
                 lost[loss] += count
             receipts = [batch.receipt for batch in batches if batch.receipt]
             columns = [[now_s] * len(receipts), *zip(*receipts, strict=True)]
@@ -340,7 +340,7 @@ class CountStore:
     ) -> Iterator[tuple[int, CallHistogram]]:
         for batch in batches:
             # Failures come first, because they may earn their instance a place.
-            for name in sorted(batch.attempts, key=lambda each: each[4] is False):
+            for name in sorted(batch.attempts, key=lambda attempt: attempt[4] is False):
                 if id_ := self._names.of_attempts(name, has_place=self._places.admits(name, now_s)):
                     yield id_, batch.attempts[name]
                 else:
@@ -426,7 +426,7 @@ class CountStore:
         Deleting rows rarely shrinks the files, but new rows reuse the freed space.
         """
         files = (self._path, self._path.with_name(f"{FILE}.wal"))
-        return sum(each.stat().st_size for each in files if each.exists())
+        return sum(file.stat().st_size for file in files if file.exists())
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
         """Aggregate counts into the coarser resolutions that are due, and delete old rows.
@@ -533,8 +533,8 @@ class CountStore:
         time_s = time_s // HOUR_S * HOUR_S
         if level == RAW.name:
             self._sum(connection)
-            for each in ROLLED:
-                self._roll(connection, each.name, each.step_s)
+            for resolution in ROLLED:
+                self._roll(connection, resolution.name, resolution.step_s)
         connection.begin()
         for table in _ROLL:
             connection.execute(f"delete from {table}_{level} where time_s < ?", [time_s])
@@ -554,7 +554,9 @@ class CountStore:
         """
         levels = []
         for level in RESOLUTIONS:
-            tables = " union all ".join(f"select time_s from {each}_{level.name}" for each in _ROLL)
+            tables = " union all ".join(
+                f"select time_s from {table}_{level.name}" for table in _ROLL
+            )
             sql = f"select count(*), min(time_s) from ({tables}) where time_s < ?"
             [(rows, oldest_s)] = connection.execute(sql, [now_s - 2 * HOUR_S]).fetchall()
             levels.append((rows, oldest_s or 0, level.name))

@@ -287,7 +287,7 @@ class Conditions:
     def among(self, values: Sequence[str], *columns: str) -> None:
         """Require that one of the columns has one of the values, unless there are no values."""
         if values:
-            clauses = (f"{each} in (select unnest(?::varchar[]))" for each in columns)
+            clauses = (f"{column} in (select unnest(?::varchar[]))" for column in columns)
             self.add(" or ".join(clauses), *[list(values)] * len(columns))
 
     def within(self, scope: QueryScope, *services: str, shared: str = "false") -> None:
@@ -310,9 +310,11 @@ class Conditions:
 
 def re2_literal(text: str) -> str:
     """Return the regular expression, for DuckDB and for Go, that matches only this text."""
-    return "".join(each if each.isalnum() else f"\\x{{{ord(each):x}}}" for each in text)
+    return "".join(
+        character if character.isalnum() else f"\\x{{{ord(character):x}}}" for character in text
+    )
 
 
 def regex_of(patterns: Sequence[str], literal: Callable[[str], str] = re2_literal) -> str:
     """Return a regular expression for patterns in which `*` is any text."""
-    return "(?s)" + "|".join(".*".join(map(literal, each.split("*"))) for each in patterns)
+    return "(?s)" + "|".join(".*".join(map(literal, pattern.split("*"))) for pattern in patterns)

@@ -72,7 +72,7 @@ def _in_columns(term: SearchTerm, columns: Sequence[str]) -> Iterator[_Clause]:
 
 
 def _add_term(where: Conditions, term: SearchTerm, clauses: Sequence[_Clause]) -> None:
-    sql = " or ".join(f"({each[0]})" for each in clauses)
+    sql = " or ".join(f"({clause[0]})" for clause in clauses)
     if term.is_excluded:
         sql = f"not coalesce({sql}, false)"
-    where.add(sql, *(value for each in clauses for value in each[1:]))
+    where.add(sql, *(value for clause in clauses for value in clause[1:]))

@@ -44,7 +44,7 @@ def decode_entries(content: bytes) -> tuple[list[JournalEntry], int]:
         if not header_bytes or zlib.crc32(entry) != checksum:
             break
         signal, namespace, patterns, sender, skips, at_ms = json.loads(entry[:header_bytes])
-        writable = None if patterns is None else Reach(ServiceKey(*each) for each in patterns)
+        writable = None if patterns is None else Reach(ServiceKey(*pattern) for pattern in patterns)
         delivery = TelemetryDelivery(signal, entry[header_bytes:], namespace, writable)
         entries.append((delivery._replace(sender=sender, is_samples_only=skips), at_ms))
         end = start + len(entry)
@@ -89,8 +89,8 @@ class RequestJournal:
         with self._opened() as file:
             # This overwrites whatever a failed call has left.
             file.seek(self.size_bytes)
-            for each in entries:
-                file.writelines(encode_entry(*each))
+            for entry in entries:
+                file.writelines(encode_entry(*entry))
             file.truncate()
             os.fsync(file.fileno())
             self.size_bytes = file.tell()

@@ -66,9 +66,9 @@ def plan_of(since_ms: int, until_ms: int, points: int, kept_from_s: Mapping[str,
     needs_raw = 0 < step_s < ROLLED[0].step_s and range_s <= _DETAILED_RANGE_S
     resolution = next(
         (
-            each
-            for each in RESOLUTIONS
-            if since_s >= kept_from_s.get(each.name, 0) and (needs_raw or range_s <= each.range_s)
+            level
+            for level in RESOLUTIONS
+            if since_s >= kept_from_s.get(level.name, 0) and (needs_raw or range_s <= level.range_s)
         ),
         RESOLUTIONS[-1],
     )

@@ -51,7 +51,7 @@ def _any(term: SearchTerm, places: Sequence[str]) -> str:
 
 
 def _in_hex(term: SearchTerm) -> list[str]:
-    return [f'hex:~"{each}"' for each in matching.as_protobuf(term)]
+    return [f'hex:~"{encoding}"' for encoding in matching.as_protobuf(term)]
 
 
 def _in_columns(term: SearchTerm, columns: Sequence[str], emitters: str) -> Iterator[str]:

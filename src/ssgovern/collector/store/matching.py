@@ -61,7 +61,7 @@ def as_protobuf(term: SearchTerm) -> list[str]:
     if term.field:
         key = _delimited(1, term.field.encode())
         values.append(_delimited(1, term.value.encode()))
-    return [(key + _delimited(2, each)).hex().upper() for each in values]
+    return [(key + _delimited(2, value)).hex().upper() for value in values]
 
 
 def _typed(text: str) -> Iterator[bytes]:

@@ -116,7 +116,7 @@ class MetricPlaces:
         place.id = self._last_id = self._last_id + 1
         place.time_ms, place.value, place.sum, place.buckets = 0, 0.0, 0.0, b""
         # This must stay the hash that older collectors compute, or a series would be counted twice.
-        parts = (list(each) if isinstance(each, tuple) else each for each in point.identity[1:])
+        parts = (list(part) if isinstance(part, tuple) else part for part in point.identity[1:])
         stream, start_ms = hashed(repr((point.spelled, *parts)).encode()), point.start_ms
         if point.is_delta:
             stream = hashed(repr((stream, place.id, point.time_ms, now_ms)).encode())
@@ -147,11 +147,11 @@ class MetricPlaces:
     def expire(self, now_ms: int) -> None:
         """Free the places of the series that are no longer sent."""
         since_ms = now_ms - limits.METRICS_GAP_MS
-        for key in [key for key, each in self._places.items() if each.seen_ms <= since_ms]:
+        for key in [key for key, place in self._places.items() if place.seen_ms <= since_ms]:
             metric = self._places.pop(key).metric
             self._by_metric[metric] -= 1
             self._by_service[metric[:2]] -= 1
             self._by_namespace[metric[0]] -= 1
         self._by_metric, self._by_service = +self._by_metric, +self._by_service
         self._by_namespace = +self._by_namespace
-        self._metrics = {each: each for each in self._by_metric}
+        self._metrics = {metric_key: metric_key for metric_key in self._by_metric}

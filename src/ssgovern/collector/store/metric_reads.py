@@ -62,7 +62,9 @@ def read_metrics(
         return plan_of(scope.since_ms, scope.until_ms, query.points, {}), [], {}
     with store.database.reading() as reader:
         marks = marks_of(reader)
-        kept = {each.name: marks.get(f"kept {each.name}", 0) for each in RESOLUTIONS}
+        kept = {
+            resolution.name: marks.get(f"kept {resolution.name}", 0) for resolution in RESOLUTIONS
+        }
         plan = plan_of(scope.since_ms, scope.until_ms, query.points, kept)
         since_ms, until_ms = plan.since_s * 1000, plan.until_s * 1000
         level, unit_ms = plan.resolution.name, plan.resolution.step_s * 1000

@@ -40,7 +40,8 @@ create table if not exists points_{level} (
     buckets blob);
 """
 LAST_POINT = "max(time_ms) as at_ms, " + ", ".join(
-    f"arg_max({each}, time_ms) as last_{each}" for each in ("delay_s", "value", "total", "buckets")
+    f"arg_max({column}, time_ms) as last_{column}"
+    for column in ("delay_s", "value", "total", "buckets")
 )
 """The SQL for the last row of a group."""
 _KEPT_S = {"10s": 7 * HOUR_S, "5m": 3 * DAY_S}
@@ -68,14 +69,14 @@ class MetricStore:
 
     def _load(self, connection: Connection) -> None:
         """Prepare the file. After a failed commit, this also begins all series anew."""
-        levels = "".join(_LEVEL_SCHEMA.format(level=each.name) for each in RESOLUTIONS)
+        levels = "".join(_LEVEL_SCHEMA.format(level=resolution.name) for resolution in RESOLUTIONS)
         connection.execute(f"begin; {_SCHEMA} {levels} commit")
         [(last_id, serial)] = connection.execute(
             "select (select max(id) from series), (select max(serial) from points_10s)"
         ).fetchall()
         marks = marks_of(connection)
         self._serial = max(
-            serial or 0, FIRST_NUMBER, *(marks.get(f"rolled {each.name}", 0) for each in ROLLED)
+            serial or 0, FIRST_NUMBER, *(marks.get(f"rolled {level.name}", 0) for level in ROLLED)
         )
         self._places = MetricPlaces(self._settings.metrics_series, max(last_id or 0, FIRST_NUMBER))
         for (digest,) in connection.execute("select sender from receipts").fetchall():
@@ -90,7 +91,11 @@ class MetricStore:
         with self.database.writing() as connection:
             places, count = self._places, 0
             unseen = [e for e in batches if e.metrics and not self._digests.get(e.digest)]
-            receipts = [(each.now_ms // 1000, each.digest, 0) for each in unseen if each.digest]
+            receipts = [
+                (telemetry_batch.now_ms // 1000, telemetry_batch.digest, 0)
+                for telemetry_batch in unseen
+                if telemetry_batch.digest
+            ]
             for batch in unseen:
                 for point in batch.metrics:
                     is_kept = places.add(point, batch.now_ms, batch.losses)
@@ -116,7 +121,7 @@ class MetricStore:
     def disk_bytes(self) -> int:
         """The size of the database's files."""
         files = (self._path, self._path.with_name(f"{_FILE}.wal"))
-        return sum(each.stat().st_size for each in files if each.exists())
+        return sum(file.stat().st_size for file in files if file.exists())
 
     def maintain(self, now_s: int) -> None:
         """Fill the coarser levels, and delete the rows that are too old or exceed the budget."""
@@ -157,8 +162,8 @@ class MetricStore:
         connection.commit()
 
     def _delete_before(self, connection: Connection, level: str, time_s: int) -> None:
-        for each in ROLLED:
-            self._roll(connection, each.name, each.step_s)
+        for resolution in ROLLED:
+            self._roll(connection, resolution.name, resolution.step_s)
         # Queries need the point before their range too, so they stay clear of the deleted time.
         kept_s = max(time_s + limits.METRICS_GAP_MS // 1000, 0)
         connection.begin()
@@ -168,7 +173,9 @@ class MetricStore:
         connection.commit()
 
     def _delete_unused_series(self, connection: Connection, now_s: int) -> None:
-        used = " union ".join(f"select distinct id from points_{each.name}" for each in RESOLUTIONS)
+        used = " union ".join(
+            f"select distinct id from points_{resolution.name}" for resolution in RESOLUTIONS
+        )
         sql = f"delete from series where since_ms < ? and id not in ({used})"
         connection.execute(sql, [(now_s - HOUR_S) * 1000])
         connection.execute("delete from meanings where id not in (select id from series)")

@@ -53,7 +53,7 @@ class InstancePlaces:
         """Free the places of idle instances, such as pods that were replaced."""
         since_s = now_s - limits.TELEMETRY_INSTANCE_IDLE_S
         for service, seen_s in list(self._seen_s.items()):
-            for instance in [each for each, at_s in seen_s.items() if at_s <= since_s]:
+            for instance in [name for name, at_s in seen_s.items() if at_s <= since_s]:
                 del seen_s[instance]
                 self._room.release(*service)
             if not seen_s:
@@ -96,10 +96,10 @@ class NameNumbers:
         self._calls = NameTable[CallKey](
             places, long_s, lambda e: (e[0], own_service(CallName(*e)))
         )
-        self._attempts = NameTable[AttemptName](places, long_s, lambda each: each[:2])
+        self._attempts = NameTable[AttemptName](places, long_s, lambda entry: entry[:2])
         self._rules = NameTable[RuleName](places, long_s, lambda e: (e.namespace, e.counted_by))
         self._samples = NameTable[SampleName](
-            places, short_s, lambda each: (each.namespace, each.service or each.machine)
+            places, short_s, lambda name: (name.namespace, name.service or name.machine)
         )
         self.tables: dict[str, NameTable[Any]] = {
             "call_names": self._calls,

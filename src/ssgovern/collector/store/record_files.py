@@ -108,7 +108,7 @@ class RecordFile:
     @property
     def size_bytes(self) -> int:
         paths = self.path, self.path.with_name(f"{self.path.name}.wal"), self.filter_path
-        return sum(each.stat().st_size for each in paths if each.exists())
+        return sum(path.stat().st_size for path in paths if path.exists())
 
     def unlink(self) -> None:
         for path in self.directory.glob(f"{self.path.name}*"):
@@ -143,15 +143,15 @@ class RecordFiles:
             oldest_record_ms=min((e.first_us // 1000 for e in files if e.last_us), default=0),
             fitting_hours=self._fitting_hours,
             is_thinning=self._is_thinned,
-            thinned_until_ms=max((-(-each.thinned_us // 1000) for each in files), default=0),
-            cut_until_ms=max((-(-each.cut_us // 1000) for each in files), default=0),
+            thinned_until_ms=max((-(-file.thinned_us // 1000) for file in files), default=0),
+            cut_until_ms=max((-(-file.cut_us // 1000) for file in files), default=0),
         )
 
     def _on_disk(self) -> list[RecordFile]:
         """Return the attached files and the damaged ones."""
-        known = {each.order: each for each in self.attached}
-        names = filter(None, (_NAME.fullmatch(each.name) for each in self._directory.iterdir()))
-        orders = sorted((int(each[1]), -int(each[2] or 0)) for each in names)
+        known = {file.order: file for file in self.attached}
+        names = filter(None, (_NAME.fullmatch(path.name) for path in self._directory.iterdir()))
+        orders = sorted((int(match[1]), -int(match[2] or 0)) for match in names)
         return [known.get(e) or RecordFile(self._directory, e[0], -e[1]) for e in orders]
 
     def _attach_all(self, connection: Connection) -> None:
@@ -181,10 +181,10 @@ class RecordFiles:
             self.emitters = {id_ for (id_,) in connection.sql("select id from emitters").fetchall()}
 
     def _is_newest_writable(self) -> bool:
-        return any(not (each.generation or each.moved) for each in self.attached[-1:])
+        return any(not (file.generation or file.moved) for file in self.attached[-1:])
 
     def _use(self, connection: Connection, files: list[RecordFile]) -> None:
-        self.attached = tuple(sorted(files, key=lambda each: each.order))
+        self.attached = tuple(sorted(files, key=lambda file: file.order))
         connection.execute(f"use {self.attached[-1].alias if files else 'memory'}")
 
     def add(self, connection: Connection, begun_s: int, generation: int) -> RecordFile:
@@ -202,11 +202,11 @@ class RecordFiles:
         """Finish the newest file, and create the next."""
         if self.attached:
             connection.execute(f"checkpoint {self.attached[-1].alias}")
-        self.add(connection, max([now_s, *(each.begun_s + 1 for each in self._on_disk())]), 0)
+        self.add(connection, max([now_s, *(file.begun_s + 1 for file in self._on_disk())]), 0)
         self.emitters, self.is_full = set(), False
 
     def delete(self, connection: Connection, file: RecordFile) -> None:
-        self._use(connection, [each for each in self.attached if each.order != file.order])
+        self._use(connection, [other for other in self.attached if other.order != file.order])
         connection.execute(f"detach database if exists {file.alias}")
         file.unlink()
 
@@ -214,9 +214,9 @@ class RecordFiles:
         self.bytes_max = bytes_max
         self.period_s = max(min(HOUR_S, kept_s // 4), kept_s // _FILES)
         with self.database.writing() as connection:
-            sizes = {each: each.size_bytes for each in self._on_disk()}
+            sizes = {record_file: record_file.size_bytes for record_file in self._on_disk()}
             self._estimate_fit(sizes, kept_s)
-            for file in (each for each in self.attached if each.is_emptied):
+            for file in (record_file for record_file in self.attached if record_file.is_emptied):
                 # A query that began before the last move may still come to this file.
                 file.emptied_s = file.emptied_s or now_s
                 is_late = now_s > file.emptied_s + limits.TELEMETRY_QUERY_MS // 1000
@@ -242,10 +242,10 @@ class RecordFiles:
                 self._add_filter(file)
 
     def _estimate_fit(self, sizes: dict[RecordFile, int], kept_s: int) -> None:
-        whole = [each for each in sizes if not each.generation]
-        room_bytes = self.bytes_max - sum(sizes[each] for each in sizes if each.generation)
+        whole = [file for file in sizes if not file.generation]
+        room_bytes = self.bytes_max - sum(sizes[file] for file in sizes if file.generation)
         # The newest file is left out, because its log is not compressed yet.
-        if finished_bytes := sum(sizes[each] for each in whole[:-1]):
+        if finished_bytes := sum(sizes[file] for file in whole[:-1]):
             fitting_s = (whole[-1].begun_s - whole[0].begun_s) * max(room_bytes, 0) / finished_bytes
             is_short = fitting_s < kept_s - self.period_s
             self._fitting_hours = round(fitting_s / HOUR_S, 2) if is_short else None

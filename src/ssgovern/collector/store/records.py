@@ -216,11 +216,11 @@ def whole_span(span: StoredSpan) -> TraceSpan:
     shift_us = span.row[TIME_US] - whole.start_time_unix_nano // 1000
     events = [
         SpanEvent(
-            time_us=each.time_unix_nano // 1000 + shift_us,
-            name=each.name,
-            attributes=texts_of(each.attributes),
+            time_us=event.time_unix_nano // 1000 + shift_us,
+            name=event.name,
+            attributes=texts_of(event.attributes),
         )
-        for each in whole.events
+        for event in whole.events
     ]
     return TraceSpan(
         **_span_fields(span),
@@ -228,9 +228,9 @@ def whole_span(span: StoredSpan) -> TraceSpan:
         attributes=texts_of(whole.attributes),
         events=events,
         links=[
-            SpanLink(trace_id=each.trace_id.hex(), span_id=each.span_id.hex())
-            for each in whole.links
-            if (len(each.trace_id), len(each.span_id)) == (16, 8) and any(each.trace_id)
+            SpanLink(trace_id=link.trace_id.hex(), span_id=link.span_id.hex())
+            for link in whole.links
+            if (len(link.trace_id), len(link.span_id)) == (16, 8) and any(link.trace_id)
         ],
         resource=_span_id(span.row[EMITTER]),
     )
@@ -242,7 +242,9 @@ def resources_of(spans: Sequence[StoredSpan]) -> dict[str, dict[str, str]]:
     The result is keyed by the value that each span has in `TraceSpan.resource`.
     """
     encoded = {_span_id(span.row[EMITTER]): span.emitter.resource for span in spans}
-    return {key: texts_of(Resource.FromString(each).attributes) for key, each in encoded.items()}
+    return {
+        key: texts_of(Resource.FromString(resource).attributes) for key, resource in encoded.items()
+    }
 
 
 def level_of(severity: int) -> LevelName:
@@ -271,5 +273,5 @@ def line_of(log: StoredLog) -> LogLine:
         trace_id=TRACE_ID.pack(hi, lo).hex() if hi or lo else "",
         span_id=_span_id(span),
         lane=lane,
-        attributes={name: without_colours(each) for name, each in json.loads(attributes).items()},
+        attributes={name: without_colours(value) for name, value in json.loads(attributes).items()},
     )

@@ -12,7 +12,7 @@ from ssgovern.collector.store.database import Database, QueryScope, fetch
 from ssgovern.collector.store.levels import ReadPlan
 
 _NAME = ("service", "counted_by", "at", "source", "rule", "resource", "resource_type")
-_COLUMNS = ", ".join(f'"{each}"' for each in _NAME)
+_COLUMNS = ", ".join(f'"{column}"' for column in _NAME)
 _COUNTS = RulePoint._fields[1:]
 
 
@@ -29,7 +29,7 @@ def read_rule_counts(
         if query.resources != "*":
             names.add("resource = '' or list_contains(?, resource)", query.resources.split("|"))
         step = f"time_s // {plan.step_s} * {plan.step_s}" if query.points else plan.since_s
-        sums = ", ".join(f"sum({each})::bigint as {each}" for each in _COUNTS)
+        sums = ", ".join(f"sum({column})::bigint as {column}" for column in _COUNTS)
         sql = f"""
             select {_COLUMNS}, list(row(time_ms, {", ".join(_COUNTS)})) from (
                 select {_COLUMNS}, 1000 * ({step})::bigint as time_ms, {sums} from ({rows})
@@ -44,13 +44,17 @@ def merged_fields(
 ) -> dict[str, Any]:
     """Return the fields of a `RuleCountsList`, given the counts of all collectors. Pure."""
     named: dict[tuple[str, ...], list[RuleCounts]] = {}
-    for each in counts:
-        named.setdefault(tuple(getattr(each, name) for name in _NAME), []).append(each)
+    for rule_counts in counts:
+        named.setdefault(tuple(getattr(rule_counts, name) for name in _NAME), []).append(
+            rule_counts
+        )
     found = []
     for _, some in sorted(named.items()):
-        points = by_step((point for each in some for point in each.points), 1000 * step_s)
+        points = by_step(
+            (point for rule_counts in some for point in rule_counts.points), 1000 * step_s
+        )
         found.append(some[0].model_copy(update={"points": points}))
-    found.sort(key=lambda each: (-each.total.refused, -each.total.passed))
+    found.sort(key=lambda rule_counts: (-rule_counts.total.refused, -rule_counts.total.passed))
     shown = found if query.focus.is_whole else found[: query.top]
     left_out = len(found) - len(shown)
     return {"counts": shown, "more": left_out > 0, "left_out": left_out, "step_ms": 1000 * step_s}

@@ -56,7 +56,7 @@ def _newest_first(rows: int) -> list[str]:
 
     If the last rows fill a page, their times let DuckDB skip the rest without reading its text.
     """
-    starts = [rows - each for each in _STRETCH_ROWS if rows > 2 * each]
+    starts = [rows - stretch for stretch in _STRETCH_ROWS if rows > 2 * stretch]
     return [f"rowid >= {start} and rowid < {end}" for end, start in pairwise([1 << 62, *starts, 0])]
 
 
@@ -89,8 +89,8 @@ class DuckRecords:
     # --- writing ---------------------------------------------------------------------------
 
     def write(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
-        spans = span_columns(each.spans for each in batches)
-        logs = list(zip(*chain.from_iterable(each.logs for each in batches), strict=True))
+        spans = span_columns(batch.spans for batch in batches)
+        logs = list(zip(*chain.from_iterable(batch.logs for batch in batches), strict=True))
         if not spans and not logs:
             return
         with self.database.writing() as connection:
@@ -173,12 +173,12 @@ class DuckRecords:
             limit,
             replaced=_WITHOUT_ENCODED,
         )
-        return [StoredSpan(*each) for each in found]
+        return [StoredSpan(*row) for row in found]
 
     def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
         order = "time_us", lambda row: row[TIME_US]
         found = self._read("spans", scope, None, Conditions(), order, limit, trace_id)
-        return [StoredSpan(*each) for each in found]
+        return [StoredSpan(*row) for row in found]
 
     def choose_spans(self, scope: QueryScope, choice: SpanChoice, limit: int) -> list[StoredSpan]:
         where = Conditions()
@@ -208,7 +208,7 @@ class DuckRecords:
             choice.trace_ids[0] if len(traces) == 1 else "",
             "" if choice.is_whole else _WITHOUT_ENCODED,
         )
-        return [StoredSpan(*each) for each in found]
+        return [StoredSpan(*row) for row in found]
 
     def search_logs(
         self, scope: QueryScope, query: LogsQuery, limit: int, *, oldest: bool = False
@@ -217,7 +217,7 @@ class DuckRecords:
         order = f"time_us {way}, id {way}", lambda row: (sign * row[TIME_US], sign * row[LOG_ID])
         where = line_conditions(query)
         found = self._read("logs", scope, query, where, order, limit, query.trace_id)
-        return [StoredLog(*each) for each in found]
+        return [StoredLog(*row) for row in found]
 
     def tally_logs(self, scope: QueryScope, query: LogSummaryQuery, step_ms: int) -> list[LogTally]:
         since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
@@ -241,7 +241,7 @@ class DuckRecords:
             for file, is_own in files:
                 own_sql = sql.replace("@", f"{file.alias}.").replace("%own", is_own)
                 rows += fetch(reader, own_sql, [EXCEPTION_TYPE, *where.values, *own.values])
-        return [tally_of(*each) for each in rows]
+        return [tally_of(*row) for row in rows]
 
     def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
         since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
@@ -307,8 +307,8 @@ class DuckRecords:
                     # separately, because DuckDB skips the other row groups only if a scan has a
                     # single range of `rowid`.
                     scans = [
-                        f"{scans[0]} and rowid >= {each.start} and rowid < {each.stop}"
-                        for each in traces.ranges_of(*trace)
+                        f"{scans[0]} and rowid >= {span.start} and rowid < {span.stop}"
+                        for span in traces.ranges_of(*trace)
                     ]
                     if not scans:
                         continue

@@ -24,8 +24,8 @@ from ssgovern.errors import ConfigError, StorageFailedError
 
 def take_over(old: CollectorDirectory, new: Path, settings: TelemetrySettings, now_s: int) -> None:
     """Move everything from `old` to `new`, which no process may be using. Raises ConfigError."""
-    counts = [CountStore(each, settings.memory_bytes // 2) for each in (old.path, new)]
-    metrics = [MetricStore(each, settings) for each in (old.path, new)]
+    counts = [CountStore(path, settings.memory_bytes // 2) for path in (old.path, new)]
+    metrics = [MetricStore(path, settings) for path in (old.path, new)]
     try:
         new.mkdir(0o750, exist_ok=True)
         # A store's first upkeep rolls up all its rows, so the new store need not roll them again.
@@ -59,7 +59,7 @@ def _add_rows(connection: Connection, source: Database, origin: str) -> None:
     [(last_id,)] = connection.execute(f"select coalesce(max(id), 0) from ({ids})").fetchall()
     changed = {"id": f"id + {last_id} as id", "serial": "0 as serial"}
     for table, columns in tables:
-        values = ", ".join(changed.get(each, f'"{each}"') for each in columns)
+        values = ", ".join(changed.get(column, f'"{column}"') for column in columns)
         connection.execute(f"insert into {table} by name select {values} from old.{table}")
     connection.execute(
         f"insert or replace into marks select name, if(name = '{FIRST_CALL}', min(value),"
@@ -80,5 +80,5 @@ def _move_records(old: Path, new: Path) -> None:
         # Closing the file empties its log, so that one rename moves all of its rows.
         duckdb.connect(file).close()
         begun, _, ending = file.name.partition(".")
-        free_s = next(each for each in count(int(begun)) if not any(new.glob(f"{each}.*")))
+        free_s = next(number for number in count(int(begun)) if not any(new.glob(f"{number}.*")))
         file.rename(new / f"{free_s}.{ending}")

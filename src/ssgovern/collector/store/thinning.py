@@ -91,7 +91,7 @@ def notable_traces(
         return outside_us, abs(file.begun_s * 10**6 - around_us)
 
     near = [
-        each for each in files.attached if since_us <= each.last_us and each.first_us < until_us
+        file for file in files.attached if since_us <= file.last_us and file.first_us < until_us
     ]
     # The span of a long job began long before its last children.
     ends = {"spans": "time_us + duration_us", "logs": "time_us"}
@@ -140,8 +140,8 @@ class RecordThinning:
         """Return the next move, or None while the budget suffices."""
         files = self._files
         with files.database.writing() as connection:
-            sizes = {each: each.size_bytes for each in files.attached if not each.is_emptied}
-            source = next((each for each in sizes if each.moved), None)
+            sizes = {file: file.size_bytes for file in files.attached if not file.is_emptied}
+            source = next((file for file in sizes if file.moved), None)
             # Begin early, because a file is deleted only after its valuable rows were copied.
             if source is None and sum(sizes.values()) > files.bytes_max - 2 * files.file_bytes_max:
                 source, self._victims = self._next_source(connection, sizes)
@@ -149,7 +149,11 @@ class RecordThinning:
                 return None
             if source.generation and self._victims is None:
                 self._victims = largest_owners(sum(self._count(connection).values(), Counter()))
-            table = next(each for each in TABLES if source.moved[each] < source.rows[each])
+            table = next(
+                table_name
+                for table_name in TABLES
+                if source.moved[table_name] < source.rows[table_name]
+            )
             count = _MOVE_BYTES * source.rows.total() // sizes[source]
             start, count = source.moved[table], min(max(count, _MOVE_ROWS_MIN), _MOVE_ROWS_MAX)
             rows = range(start, min(start + count, source.rows[table]))
@@ -164,11 +168,11 @@ class RecordThinning:
     def _next_source(
         self, connection: Connection, sizes: dict[RecordFile, int]
     ) -> tuple[RecordFile | None, set[int] | None]:
-        thinned_bytes = sum(size for each, size in sizes.items() if each.generation)
+        thinned_bytes = sum(size for file, size in sizes.items() if file.generation)
         if thinned_bytes > _THINNED_SHARE * self._files.bytes_max:
             owners = self._count(connection)
             if victims := largest_owners(sum(owners.values(), Counter())):
-                return next(each for each in owners if victims & owners[each].keys()), victims
+                return next(owner for owner in owners if victims & owners[owner].keys()), victims
         finished = list(sizes)[:-1]
         return next((e for e in finished if not e.generation and e.rows.total()), None), None
 
@@ -228,11 +232,11 @@ class RecordThinning:
         """Return the thinned file before the source if it has room, or else a new one."""
         files = self._files
         earlier = [e for e in files.attached if e.order < source.order and not e.is_emptied]
-        for each in (each for each in earlier[-1:] if each.generation):
-            is_near = source.begun_s < each.begun_s + files.period_s
-            has_room = is_near and each.size_bytes < files.file_bytes_max
-            if has_room or source.moved or each.begun_s == source.begun_s:
-                return each
+        for file in (record_file for record_file in earlier[-1:] if record_file.generation):
+            is_near = source.begun_s < file.begun_s + files.period_s
+            has_room = is_near and file.size_bytes < files.file_bytes_max
+            if has_room or source.moved or file.begun_s == source.begun_s:
+                return file
         return files.add(connection, source.begun_s, source.generation + 1)
 
     def _kept(self, move: Move) -> str:

@@ -66,7 +66,7 @@ class TraceFilter:
             for positions, width in _layout_for(rows)
         )
         [bitmaps] = reader.execute(f"select {', '.join(columns)} from ({ids})").fetchall()
-        return cls(rows, b"".join(each or bytes(bits // 8) for each in bitmaps))
+        return cls(rows, b"".join(bitmap or bytes(bits // 8) for bitmap in bitmaps))
 
     @classmethod
     def load(cls, path: Path, rows: int) -> TraceFilter | None:
@@ -97,11 +97,11 @@ class TraceFilter:
         marks = f"{self._bits(2, id_) & self._bits(3, id_):0{self._layout[-1][1]}b}"
         ranges = [
             range(
-                each.start() * _STRETCH_ROWS,
+                match.start() * _STRETCH_ROWS,
                 # The last stretch has all remaining rows.
-                each.end() * _STRETCH_ROWS if each.end() < len(marks) else _POSITIVE,
+                match.end() * _STRETCH_ROWS if match.end() < len(marks) else _POSITIVE,
             )
-            for each in re.finditer("1+", marks)
+            for match in re.finditer("1+", marks)
         ]
         return ranges if len(ranges) <= _RANGES_MAX else [range(ranges[0].start, ranges[-1].stop)]
 

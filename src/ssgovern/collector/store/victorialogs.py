@@ -197,8 +197,8 @@ class VictoriaRecords:
     def choose_spans(self, scope: QueryScope, choice: SpanChoice, limit: int) -> list[StoredSpan]:
         filters = _filters("span", scope) + _equal(service=choice.service, peer=choice.peer)
         for name, values in (
-            ("trace_id", [each.lower().zfill(32) for each in choice.trace_ids]),
-            ("span_id", [SPAN_ID.pack(each).hex() for each in choice.span_ids]),
+            ("trace_id", [trace_id.lower().zfill(32) for trace_id in choice.trace_ids]),
+            ("span_id", [SPAN_ID.pack(span_id).hex() for span_id in choice.span_ids]),
             ("kind", list(map(str, choice.kinds))),
         ):
             if values:

@@ -61,12 +61,12 @@ class Role:
     @property
     def pattern_bytes(self) -> int:
         """The total size of the namespace and service patterns in this role's grants."""
-        return sum(len(each.namespace.encode() + each.service.encode()) for each in self.grants)
+        return sum(len(grant.namespace.encode() + grant.service.encode()) for grant in self.grants)
 
     @property
     def size_bytes(self) -> int:
         """An upper bound on the role's encoded size."""
-        actions = sum(len(action) + 2 for each in self.grants for action in each.actions)
+        actions = sum(len(action) + 2 for grant in self.grants for action in grant.actions)
         return len(self.name.encode()) + self.pattern_bytes + actions + 9 * (len(self.grants) + 1)
 
 
@@ -93,7 +93,7 @@ class User:
     @property
     def is_as_in_nacos(self) -> bool:
         """Whether the user is imported, or was converted and has no new password or role yet."""
-        is_same = all(each.startswith(CONVERTED_ROLES) for each in self.roles)
+        is_same = all(role.startswith(CONVERTED_ROLES) for role in self.roles)
         return self.is_imported or (is_same and bool(BCRYPT_HASH.fullmatch(self.password_hash)))
 
 
@@ -165,7 +165,9 @@ class AccessState:
         """Return the state after a change. Never fails."""
         return AccessState(
             _merged(self.users, {user.name: user for user in change.users}, change.removed_users),
-            _merged(self.tokens, {each.id: each for each in change.tokens}, change.removed_tokens),
+            _merged(
+                self.tokens, {token.id: token for token in change.tokens}, change.removed_tokens
+            ),
             _merged(self.roles, {role.name: role for role in change.roles}, change.removed_roles),
         )
 
@@ -441,7 +443,7 @@ def _convert_user(state: AccessState, name: str, built_in: BuiltIn) -> AccessDec
         raise NotFoundError(f"there is no user {name}", user=name)
     if not user.is_imported:
         return AccessDecision(None, f"User {name} is an ordinary user already.")
-    held = (built_in.get(each) or state.roles[each] for each in user.roles)
+    held = (built_in.get(role_name) or state.roles[role_name] for role_name in user.roles)
     roles = tuple(role for role in map(_converted, held) if role.grants)
     for role in roles:
         if state.roles.get(role.name, role) != role:
@@ -451,7 +453,7 @@ def _convert_user(state: AccessState, name: str, built_in: BuiltIn) -> AccessDec
                 field="roles",
             )
         state = state.changed(_set_role(state, role, built_in).change or AccessChange())
-    names = tuple(each.name for each in roles)
+    names = tuple(held_role.name for held_role in roles)
     user = replace(user, password_hash=user.password_hash.removeprefix(IMPORTED), roles=names)
     sentence = f"Converted user {name}, with the roles: {', '.join(names) or 'none'}."
     return AccessDecision(AccessChange(users=(user,), roles=roles), sentence)
@@ -459,15 +461,15 @@ def _convert_user(state: AccessState, name: str, built_in: BuiltIn) -> AccessDec
 
 def _converted(role: Role) -> Role:
     grants = []
-    for each in role.grants:
+    for grant in role.grants:
         group, _, name = (
-            each.service if "/" in each.service else f"{ANY}/{each.service}"
+            grant.service if "/" in grant.service else f"{ANY}/{grant.service}"
         ).partition("/")
-        if actions := tuple(e for e in OF_SERVICES if e in each.actions):
-            grants.append(replace(each, actions=actions))
-        if (actions := tuple(e for e in OF_ITEMS if e in each.actions)) and name[:1] != "@":
+        if actions := tuple(e for e in OF_SERVICES if e in grant.actions):
+            grants.append(replace(grant, actions=actions))
+        if (actions := tuple(e for e in OF_ITEMS if e in grant.actions)) and name[:1] != "@":
             name = NOT_OWN + name if name.startswith(ANY) else name
-            grants.append(Grant(each.namespace, f"{group}/{name}", actions))
+            grants.append(Grant(grant.namespace, f"{group}/{name}", actions))
     # An admin may have given an imported user one of our own roles too.
     theirs = role.name.removeprefix(ROLES_OF_NACOS)
     return Role(CONVERTED_ROLES + (f"@{theirs}" if theirs == role.name else theirs), tuple(grants))
@@ -598,7 +600,7 @@ def _set_role(state: AccessState, role: Role, built_in: BuiltIn) -> AccessDecisi
         )
     before, most = state.roles.get(role.name), limits.ACCESS_ROLES_BYTES_MAX
     added_bytes = role.size_bytes - (before.size_bytes if before else 0)
-    if added_bytes > max(0, most - sum(each.size_bytes for each in state.roles.values())):
+    if added_bytes > max(0, most - sum(held_role.size_bytes for held_role in state.roles.values())):
         raise LimitExceededError(
             f"all roles together may have {most} bytes: remove some, or let services share a role",
             limit=most,

@@ -257,7 +257,7 @@ def _restore_copies(draft: Draft, attempts: MoveAttempts, rules: SafetyRules) ->
     room = rules.room(state)
     placement = CopyBalance(state, attempts.may_copy_to)
     begun: list[tuple[ShardId, PlacementRow]] = []
-    for number, row in sorted(enumerate(state.rows), key=lambda each: len(each[1].in_sync)):
+    for number, row in sorted(enumerate(state.rows), key=lambda entry: len(entry[1].in_sync)):
         shard = ShardId(number)
         if len(begun) >= room:
             break

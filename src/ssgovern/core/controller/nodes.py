@@ -187,7 +187,11 @@ def _check_cluster(state: ClusterState, request: NodeRegistration) -> None:
             format=state.settings.format_version,
             cause=RejectionCause.TOO_OLD if older else RejectionCause.TOO_NEW,
         )
-    lacking = [each for each in state.settings.capabilities if each not in request.capabilities]
+    lacking = [
+        capability
+        for capability in state.settings.capabilities
+        if capability not in request.capabilities
+    ]
     if lacking:
         raise UnsupportedVersionError(
             f"node {request.node} lacks {', '.join(lacking)}, which the cluster uses: install the "

@@ -50,8 +50,8 @@ def least_role(needs: ServiceNeeds, more: Iterable[Grant] = ()) -> Role:
     actions: dict[tuple[str, str], set[str]] = {}
     for pattern, rights in _rights(needs):
         actions.setdefault((needs.key.namespace, pattern), set()).update(rights.split(","))
-    for each in more:
-        actions.setdefault((each.namespace, each.service), set()).update(each.actions)
+    for grant in more:
+        actions.setdefault((grant.namespace, grant.service), set()).update(grant.actions)
     if len(actions) > (most := limits.ACCESS_GRANTS_MAX):
         raise InvalidArgumentError(
             f"the service needs {len(actions)} grants, and a role may have {most}: name several"
@@ -64,26 +64,34 @@ def least_role(needs: ServiceNeeds, more: Iterable[Grant] = ()) -> Role:
 
 def needs_of(key: ServiceKey, role: Role) -> ServiceNeeds:
     """Return needs that a stored role covers. Grants that no need explains are left out."""
-    granted = {each.service: {*each.actions} for each in role.grants}
+    granted = {grant.service: {*grant.actions} for grant in role.grants}
 
     def packages(side: str) -> list[str]:
         found = (re.fullmatch(rf"[^/]+/{side}:(.+)\.\*", pattern) for pattern in granted)
-        return [each[1] for each in found if each and "register" in granted[each[0]]]
+        return [match[1] for match in found if match and "register" in granted[match[0]]]
 
     def is_covered(needs: ServiceNeeds) -> bool:
-        return all({*it.split(",")} <= granted.get(name, set()) for name, it in _rights(needs))
+        return all(
+            {*actions.split(",")} <= granted.get(name, set()) for name, actions in _rights(needs)
+        )
 
     def rest(needs: ServiceNeeds, action: str) -> list[str]:
         explained = dict(_rights(needs))
-        names = (name for name, it in granted.items() if action in it and name not in explained)
+        names = (
+            name for name, actions in granted.items() if action in actions and name not in explained
+        )
         return [name.removeprefix(f"{key.group}/") for name in names]
 
     needs = ServiceNeeds(key, provides=packages("providers"), consumes=packages("consumers"))
     # These uses add no grant by themselves, so every role would seem to cover them.
-    idle = set() if any("config-read-secret" in it for it in granted.values()) else {"secrets"}
+    idle = (
+        set()
+        if any("config-read-secret" in actions for actions in granted.values())
+        else {"secrets"}
+    )
     if not (needs.provides or needs.consumes):
         idle |= {"dubbo", "dubbo-zookeeper"}
-    uses = [it for it in USES if it not in idle and is_covered(needs._replace(uses=[it]))]
+    uses = [use for use in USES if use not in idle and is_covered(needs._replace(uses=[use]))]
     needs = needs._replace(uses=uses)
     needs = needs._replace(calls=rest(needs, "read"))
     return needs._replace(reads=rest(needs, _READ))
@@ -92,8 +100,8 @@ def needs_of(key: ServiceKey, role: Role) -> ServiceNeeds:
 def grant_lines(role: Role, before: Role | None) -> list[str]:
     """Spell a role's grants as `--grant` does; `+` and `-` mark the changes to an existing role."""
     new, old = (
-        [f"{e.namespace} {e.service} {','.join(sorted(e.actions))}" for e in each.grants]
-        for each in (role, before or role)
+        [f"{e.namespace} {e.service} {','.join(sorted(e.actions))}" for e in variant.grants]
+        for variant in (role, before or role)
     )
     kept_or_added = [f"{' ' if line in old else '+'} {line}" for line in new]
     return [*kept_or_added, *(f"- {line}" for line in old if line not in new)]
@@ -124,13 +132,11 @@ def _check(needs: ServiceNeeds) -> None:
             raise InvalidArgumentError(
                 f"{field} {name!r} may not contain '/' or begin with '@'", field=field
             )
-    if unknown := [each for each in needs.uses if each not in USES]:
+    if unknown := [use for use in needs.uses if use not in USES]:
         raise InvalidArgumentError(
             f"uses {unknown[0]!r:.60}: choose from {', '.join(USES)}", field="uses"
         )
-    if any(each.startswith("dubbo") for each in needs.uses) != bool(
-        needs.provides or needs.consumes
-    ):
+    if any(use.startswith("dubbo") for use in needs.uses) != bool(needs.provides or needs.consumes):
         raise InvalidArgumentError(
             "for Dubbo, state both that the service uses dubbo or dubbo-zookeeper, and the Java"
             " packages that it provides or consumes",
@@ -172,7 +178,7 @@ def _items(needs: ServiceNeeds) -> Iterator[str]:
         yield name
     for stem in (name, "application"):
         if "spring-config" in uses or ("config" in uses and stem == name):
-            yield from (f"{stem}.*", *(f"{stem}-{each}.*" for each in needs.profiles))
+            yield from (f"{stem}.*", *(f"{stem}-{profile}.*" for profile in needs.profiles))
         if "consul-config" in uses:
             yield from (f"consul/config/{stem}/*", f"consul/config/{stem},*")
         if "zookeeper-config" in uses:
@@ -189,8 +195,8 @@ def _rights_of_dubbo(needs: ServiceNeeds) -> _Rights:
     yield "dubbo/*", _READ
     # The group is MIGRATION in Dubbo 2.7, and DUBBO_SERVICEDISCOVERY_MIGRATION in Dubbo 3.
     yield f"*MIGRATION/{name}.*", _READ
-    for each in filter(None, (name, given)):
-        yield f"{each}/dubbo.properties", _READ
+    for application in filter(None, (name, given)):
+        yield f"{application}/dubbo.properties", _READ
     for package in (*needs.provides, *needs.consumes):
         interfaces = package if ANY in package else f"{package}.*"
         is_own = package in needs.provides

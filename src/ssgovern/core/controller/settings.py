@@ -74,7 +74,7 @@ def enable_supported_features(draft: Draft, soft: SoftState) -> None:
     """
     settings = draft.state.settings
     known = [soft.known_by(node.id) for node in draft.state.nodes.values() if not node.lost]
-    newest = min(*(each for each, _ in known), FORMAT_VERSION_MAX) if known else 0
+    newest = min(*(version for version, _ in known), FORMAT_VERSION_MAX) if known else 0
     live = [soft.known_by(node.id)[0] for node in draft.state.nodes.values() if node.live]
     if live and min(live) >= FORMAT_VERSION_MIN:
         # A node that is away cannot return with a release that lacks this format.
@@ -83,7 +83,7 @@ def enable_supported_features(draft: Draft, soft: SoftState) -> None:
         settings = replace(settings, format_version=newest)
         summary = f"every node understands format {newest}: it is used from now on"
         draft.add(Record(summary, SettingsChanged(settings)))
-    by_all = frozenset[str].intersection(*(each for _, each in known)) if known else frozenset()
+    by_all = frozenset[str].intersection(*(names for _, names in known)) if known else frozenset()
     if fresh := sorted(by_all - {*settings.capabilities}):
         settings = replace(settings, capabilities=(*settings.capabilities, *fresh))
         summary = f"every node has {', '.join(fresh)}: it may be used from now on"
@@ -103,9 +103,10 @@ def decide_settings(state: ClusterState, settings: ClusterSettings) -> Decision:
         if row.eligible and len(row.in_sync) >= settings.min_in_sync
     )
     summary = ", ".join(
-        f"{each.name} from {getattr(state.settings, each.name)} to {getattr(settings, each.name)}"
-        for each in fields(settings)
-        if getattr(state.settings, each.name) != getattr(settings, each.name)
+        f"{field.name} from {getattr(state.settings, field.name)}"
+        f" to {getattr(settings, field.name)}"
+        for field in fields(settings)
+        if getattr(state.settings, field.name) != getattr(settings, field.name)
     )
     record = Record(f"changed the settings: {summary}", SettingsChanged(settings), changed)
     return Decision((record,), f"Changed the settings: {summary}.")

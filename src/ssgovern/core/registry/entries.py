@@ -132,7 +132,7 @@ class Service(Topic[StoredInstance]):
         """Return an instance's share of `size_bytes`."""
         if entry.id not in self.owners:
             return len(entry.encoded)
-        return sum(len(each.encoded) for each in self.owners[entry.id])
+        return sum(len(owner.encoded) for owner in self.owners[entry.id])
 
     def is_owner(self, session_id: SessionId, instance_id: str) -> bool:
         """Whether a session is one of an instance's owners."""
@@ -233,7 +233,7 @@ def owned_by(session_id: bytes, owners: tuple[StoredInstance, ...]) -> StoredIns
 
     Pass `NO_SESSION` to find the registration that has no owner.
     """
-    return next((each for each in owners if each.session_id == session_id), None)
+    return next((owner for owner in owners if owner.session_id == session_id), None)
 
 
 def adds_owner(registered: InstanceToRegister, existing: StoredInstance) -> bool:
@@ -246,9 +246,9 @@ def adds_owner(registered: InstanceToRegister, existing: StoredInstance) -> bool
 def visible_owner(owners: tuple[StoredInstance, ...]) -> StoredInstance:
     """Return the registration that subscribers see: the newest with status UP, else the newest."""
     if len(owners) > 1:
-        for each in reversed(owners):
-            if model_pb2.Instance.FromString(each.encoded).status == model_pb2.STATUS_UP:
-                return each
+        for owner in reversed(owners):
+            if model_pb2.Instance.FromString(owner.encoded).status == model_pb2.STATUS_UP:
+                return owner
     return owners[-1]
 
 

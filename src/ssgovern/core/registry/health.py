@@ -52,7 +52,10 @@ def carry_results(
     check's revision if its definition is unchanged. Otherwise it gets `revision`.
     """
     old = model_pb2.Instance.FromString(definitions_before).checks
-    earlier = {each.id: (each, shown) for each, shown in zip(old, before.checks, strict=False)}
+    earlier = {
+        old_check.id: (old_check, shown)
+        for old_check, shown in zip(old, before.checks, strict=False)
+    }
     new = model_pb2.Instance.FromString(definitions).checks
     for definition, check in zip(new, document.checks, strict=True):
         check.revision = revision
@@ -68,7 +71,7 @@ def settle_health(document: model_pb2.Instance, before: model_pb2.Instance, time
     """Set an instance's health from its checks. `before` is the instance's previous version."""
     if has_lost_owner(document):
         return
-    failing = any(each.state == model_pb2.CHECK_STATE_CRITICAL for each in document.checks)
+    failing = any(check.state == model_pb2.CHECK_STATE_CRITICAL for check in document.checks)
     since_ms = before.unhealthy_since_ms if before.unhealthy and before.failing else time_ms
     document.unhealthy = document.failing = failing
     document.unhealthy_since_ms = since_ms if failing else 0

@@ -94,7 +94,7 @@ class Protection:
 
     def on_tick(self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float) -> None:
         """Record whether enough clients are connected. Call on every tick."""
-        silent = sum(1 for each in due if each.connection is not None and each.shards)
+        silent = sum(1 for session in due if session.connection is not None and session.shards)
         if counts.connected - silent < _CONNECTED_SHARE * counts.owners:
             self._reachable_since_ms = None
         elif self._reachable_since_ms is None:

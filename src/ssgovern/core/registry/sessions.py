@@ -542,7 +542,11 @@ class SessionTable:
             session.held_since_ms = None
             self._schedule(session)
         due += self._take_due(running_ms)
-        due = [each for each in due if not self._maybe_postpone(each, running_ms)]
+        due = [
+            server_session
+            for server_session in due
+            if not self._maybe_postpone(server_session, running_ms)
+        ]
         self._protection.on_tick(due, self.counts, running_ms)
         if not due:
             return due

@@ -126,17 +126,17 @@ def _add_owners(
 ) -> int:
     size_bytes = 0
     place = saved.older
-    for each in owners:
-        if each.session_id == visible.session_id:
+    for owner in owners:
+        if owner.session_id == visible.session_id:
             place = saved.newer
             continue
         place.add(
-            session_id=each.session_id,
-            persistent=each.persistent,
-            instance=each.encoded,
-            definitions=each.definitions,
+            session_id=owner.session_id,
+            persistent=owner.persistent,
+            instance=owner.encoded,
+            definitions=owner.definitions,
         )
-        size_bytes += len(each.encoded) + len(each.definitions) + 32
+        size_bytes += len(owner.encoded) + len(owner.definitions) + 32
     return size_bytes
 
 
@@ -176,9 +176,9 @@ def restore_chunk(state: ShardState, chunk: log_pb2.SnapshotChunk) -> None:
             state.instances += 1
             if item.older or item.newer:
                 service.owners[entry.id] = (
-                    *(_restored(state, key, item.id, each) for each in item.older),
+                    *(_restored(state, key, item.id, owner) for owner in item.older),
                     entry,
-                    *(_restored(state, key, item.id, each) for each in item.newer),
+                    *(_restored(state, key, item.id, owner) for owner in item.newer),
                 )
             service.size_bytes += service.bytes_of(entry)
 

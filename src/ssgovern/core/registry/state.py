@@ -269,7 +269,7 @@ class ShardState(Topics[Service]):
             # back and forth between the owners' registrations.
             return Outcome(before=old.encoded, instance_revision=revision_in(old))
         # If the instance already has the maximum number of owners, a new one evicts the oldest.
-        others = tuple(each for each in before if each is not mine)
+        others = tuple(instance for instance in before if instance is not mine)
         others = others[1 - limits.OWNERS_PER_INSTANCE_MAX :]
         # An owner that restores a lost registration is inserted as the oldest, so that it does not
         # hide the registration of a newer owner.
@@ -306,7 +306,7 @@ class ShardState(Topics[Service]):
             cause = log_pb2.SESSION_END_EXPIRED if is_lost else DEREGISTERED
             self.events.note(time_ms, self.position, entry, None, change.session_id, cause)
             self.events.sign(self.position, change.author)
-        sessions = tuple(each.session_id for each in owners if each.session_id)
+        sessions = tuple(owner.session_id for owner in owners if owner.session_id)
         if not change.any_owner:
             return Outcome(removed=True, owners=sessions, before=entry.encoded)
         settled = self._settle_overrides(service, entry, owners, is_by_node=not change.session_id)
@@ -326,7 +326,7 @@ class ShardState(Topics[Service]):
         any other client registers again by itself, and must not return to traffic. Return
         `may_return` and `stays_disabled`.
         """
-        leases = tuple(each.session_id for each in owners if each.lease_ms)
+        leases = tuple(owner.session_id for owner in owners if owner.lease_ms)
         # The lease of another registry's client does not tell it from its successor.
         is_foreign = bool(own_document(removed).foreign.protocol)
         kept = service.decisions.get(removed.id, UNDECIDED)
@@ -363,7 +363,7 @@ class ShardState(Topics[Service]):
         if wanted.HasField("out_of_service"):
             operators.out_of_service = wanted.out_of_service
         before = service.decisions.get(entry.id, UNDECIDED)
-        overrides = any(each.session_id for each in owners) or has_lost_owner(own_document(entry))
+        overrides = any(owner.session_id for owner in owners) or has_lost_owner(own_document(entry))
         if self._apply_version >= APPLY_VERSION_WITH_OWNERLESS_MARKS:
             # An instance without an owner is changed in place, unless the change must outlive it,
             # or an earlier override would hide the change.
@@ -397,17 +397,17 @@ class ShardState(Topics[Service]):
         if isinstance(decision, SsGovernError):
             return Outcome(error=decision)
         changed: dict[StoredInstance, StoredInstance] = {}
-        for each in owners if mine is None else (mine,):
-            document = own_document(each)
+        for owner in owners if mine is None else (mine,):
+            document = own_document(owner)
             error = patch_instance(document, own, allowed)
             if error is not None:
                 return Outcome(error=error)
             document.revision = revision
-            changed[each] = entry_of(service.key, document, each.session_id, each.definitions)
+            changed[owner] = entry_of(service.key, document, owner.session_id, owner.definitions)
         error = service.note_decision(entry.id, decision)
         if error is not None:
             return Outcome(error=error)
-        owners = tuple(changed.get(each, each) for each in owners)
+        owners = tuple(changed.get(owner, owner) for owner in owners)
         # A conditional write always increases the instance's revision. A second write that expects
         # the same old revision then fails.
         always = mine is None or change.if_revision > 0 or visible_owner(owners) is changed[mine]
@@ -424,7 +424,7 @@ class ShardState(Topics[Service]):
     def _check_changed(self, revision: int, change: log_pb2.CheckChanged, time_ms: int) -> Outcome:
         entry = self.checked.get((key_from_wire(change.service), change.instance_id))
         results = model_pb2.Instance.FromString(b"" if entry is None else entry.encoded)
-        check = next((each for each in results.checks if _is_result_of(change, each)), None)
+        check = next((result for result in results.checks if _is_result_of(change, result)), None)
         if entry is None or check is None:
             return Outcome(
                 error=NotFoundError(
@@ -481,7 +481,7 @@ class ShardState(Topics[Service]):
     ) -> None:
         """Remove one of several owners and recompute the instance from the rest."""
         owners = self.services[entry.key].owners_of(entry)
-        others = tuple(each for each in owners if each is not mine)
+        others = tuple(owner for owner in owners if owner is not mine)
         shown = self._recompute(self.services[entry.key], entry, others, revision, time_ms)
         if self.events is not None and shown.encoded is not entry.encoded:
             self.events.note(time_ms, self.position, entry, shown, session_id, cause)
@@ -490,7 +490,9 @@ class ShardState(Topics[Service]):
         """Return a service's abandoned instances. If there are none, drop it from `lost_in`."""
         if key not in self.lost_in:
             return []
-        found = [each for each in self.services[key].instances.values() if each.is_abandoned]
+        found = [
+            instance for instance in self.services[key].instances.values() if instance.is_abandoned
+        ]
         if not found:
             del self.lost_in[key]
         return found
@@ -561,12 +563,14 @@ class ShardState(Topics[Service]):
         )
         shown = with_definitions(shown, visible.definitions)
         self._index_checks(old, shown)
-        after = tuple(shown if each is visible else each for each in owners)
-        service.size_bytes += sum(len(each.encoded) for each in after) - service.bytes_of(old)
-        for each in service.owners_of(old):
-            self._disown(each)
-        for each in after:
-            self._own(each)
+        after = tuple(shown if owner is visible else owner for owner in owners)
+        service.size_bytes += sum(len(instance.encoded) for instance in after) - service.bytes_of(
+            old
+        )
+        for owner in service.owners_of(old):
+            self._disown(owner)
+        for instance in after:
+            self._own(instance)
         service.owners.pop(old.id, None)
         if len(after) > 1:
             service.owners[old.id] = after
@@ -582,8 +586,8 @@ class ShardState(Topics[Service]):
         service.available -= entry.available
         service.size_bytes -= service.bytes_of(entry)
         self.instances -= 1
-        for each in service.owners.pop(entry.id, (entry,)):
-            self._disown(each)
+        for owner in service.owners.pop(entry.id, (entry,)):
+            self._disown(owner)
         if not service.instances:
             self.lost_in.pop(entry.key, None)
         if entry.definitions:
@@ -719,17 +723,21 @@ class ShardState(Topics[Service]):
                 assert entry.key == key
                 owners = service.owners_of(entry)
                 assert entry in owners, f"{entry!r} is visible but matches no owner"
-                assert len(owners) == len({each.session_id for each in owners}), entry
-                for each in owners:
-                    if each.session_id:
-                        assert each in self.owned[each.session_id], each
+                assert len(owners) == len({owner.session_id for owner in owners}), entry
+                for owner in owners:
+                    if owner.session_id:
+                        assert owner in self.owned[owner.session_id], owner
                     else:
-                        assert each.persistent, f"{each!r} is ephemeral but has no owner"
+                        assert owner.persistent, f"{owner!r} is ephemeral but has no owner"
             assert all(len(owners) > 1 for owners in service.owners.values()), service
             assert service.owners.keys() <= service.instances.keys(), service
             count += len(service.instances)
         assert count == self.instances, self
-        checked = {(each.key, each.id): each for each in self.entries() if each.definitions}
+        checked = {
+            (instance.key, instance.id): instance
+            for instance in self.entries()
+            if instance.definitions
+        }
         assert self.checked == checked, self
         assert all(self.services[key].instances for key in self.lost_in), self
         for entry in self.entries():

@@ -149,11 +149,11 @@ class Topics[T: Topic[Any]]:
                     upserted = list(missed.upserted.values())
                     return CatchUp("delta", known, now, upserted, list(missed.removed))
         documents = () if topic is None else topic.documents.values()
-        return CatchUp("snapshot", 0, now, [each.encoded for each in documents], [])
+        return CatchUp("snapshot", 0, now, [document.encoded for document in documents], [])
 
     def changed_after(self, known: int) -> list[T]:
         """Return the topics changed after revision `known`, which the history must cover."""
-        return list(dict.fromkeys(each for each in self._history if each.revision > known))
+        return list(dict.fromkeys(change for change in self._history if change.revision > known))
 
     def validate(self, now: int) -> None:
         """Assert every invariant. For tests and the simulator."""
@@ -161,7 +161,9 @@ class Topics[T: Topic[Any]]:
             assert topic.key == key
             assert topic.is_needed, topic
             assert topic.revision <= now, topic
-        assert len(self._history) == sum(len(each.history) for each in self.topics.values())
+        assert len(self._history) == sum(
+            len(stored_topic.history) for stored_topic in self.topics.values()
+        )
         assert len(self._history) <= limits.HISTORY_CHANGES_PER_SHARD
 
 

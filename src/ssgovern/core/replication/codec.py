@@ -196,10 +196,12 @@ def _check_epochs(
     if len(epochs) != count:
         raise RemoteProtocolError(f"shard {shard}: {len(epochs)} epochs of {count} entries")
     before = prev_epoch
-    for one in epochs:
-        if one < before:
-            raise RemoteProtocolError(f"shard {shard}: an entry of epoch {one} after {before}")
-        before = one
+    for epoch_number in epochs:
+        if epoch_number < before:
+            raise RemoteProtocolError(
+                f"shard {shard}: an entry of epoch {epoch_number} after {before}"
+            )
+        before = epoch_number
     if before > epoch:
         raise RemoteProtocolError(f"shard {shard}: an entry of epoch {before}, sent in {epoch}")
 

@@ -673,7 +673,10 @@ class ReplicatedPrimary:
 
     def _held(self) -> list[int]:
         """Return the matched revision of each replica that a commit waits for."""
-        return [0 if each is None or not each.confirmed else each.matched for each in self._count()]
+        return [
+            0 if progress is None or not progress.confirmed else progress.matched
+            for progress in self._count()
+        ]
 
     def _count(self) -> list[ReplicaProgress | None]:
         """Return the progress of each replica that a commit waits for."""

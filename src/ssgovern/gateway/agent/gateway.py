@@ -42,7 +42,7 @@ class GatewayLayout:
         """Begin to fetch keys and to look up hosts. Return the services that the entries name."""
         entries = (*rules.entries, *in_force.entries)
         self._credentials.want(replace(rules, entries=entries))
-        branches = (each for entry in entries for each in entry.branches)
+        branches = (rule for entry in entries for rule in entry.branches)
         self._servers = {e.target: _instance_at(e.address) for e in branches if e.address}
         self._hosts.follow(self._on_change, self._servers.values())
         return services_named(rules)
@@ -55,11 +55,11 @@ class GatewayLayout:
 
     def compose(self, steering: Steering) -> Composition:
         """Return the listeners, the route table and what they refer to."""
-        branches = (each for entry in steering.rules.entries for each in entry.branches)
+        branches = (rule for entry in steering.rules.entries for rule in entry.branches)
         servers = {
-            name: compile_server(steering.compiler, each, resolved)
-            for name, each in {callee_of(e): e for e in branches if e.address}.items()
-            if (resolved := self._hosts.resolved([self._servers[each.target]]))
+            name: compile_server(steering.compiler, entry, resolved)
+            for name, entry in {callee_of(e): e for e in branches if e.address}.items()
+            if (resolved := self._hosts.resolved([self._servers[entry.target]]))
         }
         made = compile_gateway(
             self._options,
@@ -70,8 +70,12 @@ class GatewayLayout:
             filters=steering.compiler.http_filters(),
         )
         resources = keyed(
-            clusters=[each for server in servers.values() for each in server.clusters.values()],
-            endpoints=[each for server in servers.values() for each in server.endpoints.values()],
+            clusters=[
+                cluster for server in servers.values() for cluster in server.clusters.values()
+            ],
+            endpoints=[
+                endpoint for server in servers.values() for endpoint in server.endpoints.values()
+            ],
             listeners=map(traced, made.listeners),
             routes=made.routes,
             secrets=made.secrets,

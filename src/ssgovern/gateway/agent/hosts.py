@@ -52,7 +52,7 @@ class HostNames:
 
     def follow(self, on_change: Callable[[], object], instances: Iterable[Instance]) -> None:
         """Call `on_change` when an address of these instances changes, and no longer for others."""
-        hosts = {each.host for each in instances if not is_address(each.host)}
+        hosts = {instance.host for instance in instances if not is_address(instance.host)}
         for host in hosts:
             name = self._names.setdefault(host, _Name())
             name.users.add(on_change)
@@ -69,16 +69,19 @@ class HostNames:
     def resolved(self, instances: Iterable[Instance]) -> list[Instance] | None:
         """Return followed instances with addresses for hosts; None while a first lookup is open."""
         found = []
-        for each in instances:
-            if (name := self._names.get(each.host)) is None:
-                found.append(each)
+        for instance in instances:
+            if (name := self._names.get(instance.host)) is None:
+                found.append(instance)
             elif name.addresses is None:
                 return None
             elif name.addresses:
-                kept = {one.name: getattr(each, one.name) for one in fields(Instance)}
+                kept = {
+                    instance_field.name: getattr(instance, instance_field.name)
+                    for instance_field in fields(Instance)
+                }
                 kept |= {
                     "host": name.addresses[0],
-                    "metadata": {**each.metadata, "host": each.host},
+                    "metadata": {**instance.metadata, "host": instance.host},
                 }
                 found.append(ResolvedInstance(**kept, other_hosts=name.addresses[1:]))
         return found
@@ -96,9 +99,9 @@ class HostNames:
                 # IPv4 first: many programs that register `localhost` listen only there.
                 listed = [str(row[4][0]) for row in sorted(rows, key=lambda row: row[0])]
                 # Envoy logs the last address's error, which "no route" would make useless.
-                listed = [each for each in listed if _has_route(each)] or listed
+                listed = [address for address in listed if _has_route(address)] or listed
                 # Known addresses keep their order, since a change closes the connections.
-                known = [each for each in name.addresses or () if each in listed]
+                known = [address for address in name.addresses or () if address in listed]
                 addresses = tuple(dict.fromkeys((*known, *listed)))[:_ADDRESSES_MAX]
                 if addresses != name.addresses:
                     _set(name, addresses)

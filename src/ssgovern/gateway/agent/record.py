@@ -30,13 +30,13 @@ def gateway_id(directory: AgentDirectory, randomness: bytes) -> str:
 
 async def keep_record(context: AgentContext, steering: Steering, id_: str, port: int) -> None:
     """Register the gateway once it checks keys, and again if its record is lost. Never returns."""
-    await steering.wait_for(lambda: any(each.auth.keys for each in steering.rules.entries))
+    await steering.wait_for(lambda: any(entry.auth.keys for entry in steering.rules.entries))
     registry, service = context.registry, gateway_records(*context.key[1:])
     is_owner = has_warned = False
     while True:
         try:
             records = await registry.get(service, group=GATEWAYS_GROUP) if is_owner else ()
-            if all(each.id != id_ for each in records):
+            if all(instance.id != id_ for instance in records):
                 await registry.register(
                     service, group=GATEWAYS_GROUP, instance_id=id_, port=port, ephemeral=False
                 )

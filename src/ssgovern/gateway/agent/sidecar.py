@@ -44,8 +44,8 @@ class GrpcLayout(_Unprepared):
     def compose(self, steering: Steering) -> Composition:
         """Return them."""
         tables = [
-            {"name": name, "virtual_hosts": [{**each.host, "domains": ["*"]}]}
-            for name, each in steering.callees.items()
+            {"name": name, "virtual_hosts": [{**callee.host, "domains": ["*"]}]}
+            for name, callee in steering.callees.items()
         ]
         return Composition(keyed(listeners=map(grpc_listener, steering.callees), routes=tables))
 

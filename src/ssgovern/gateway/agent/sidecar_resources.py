@@ -137,7 +137,7 @@ def _with_tunnel(host: Json) -> Json:
 
 
 def _domains(names: Iterable[str]) -> list[str]:
-    return [each for name in names for each in (name, f"{name}:80")]
+    return [domain for name in names for domain in (name, f"{name}:80")]
 
 
 def _other_routes(port: int) -> list[Json]:
@@ -177,7 +177,7 @@ def _listener(
         stat_prefix=name,
         rds={"route_config_name": name, "config_source": ADS},
         http_filters=[*filters, {"name": "router", "typed_config": router}],
-        upgrade_configs=[{"upgrade_type": each} for each in upgrades],
+        upgrade_configs=[{"upgrade_type": upgrade} for upgrade in upgrades],
         access_log=[cut_response_log()],
         # The program worked without a proxy, so only rules may limit or change its requests,
         # apart from the headers of tracing.

@@ -157,7 +157,7 @@ class ServiceSource:
             pairing, self._pairing = self._pairing, None
             if pairing is not None:
                 pairing.close()
-            view.users = tuple(each for each in view.users if each != self._usage)
+            view.users = tuple(usage for usage in view.users if usage != self._usage)
             if self._form == "host" and not self._is_known and self._watches.cache is not None:
                 # A crawler would fill the directory.
                 self._watches.cache.forget(self.key)

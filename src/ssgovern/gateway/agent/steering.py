@@ -330,7 +330,11 @@ class Steering:
         for (_, name), reason in rejections.items() - self._rejections.items():
             self._context.announce(f"the proxy rejected {name}: {reason}")
         self._rejections = rejections
-        due = [each for each in self._unconfirmed if 0 < each.generation <= confirmed]
+        due = [
+            unconfirmed_followed
+            for unconfirmed_followed in self._unconfirmed
+            if 0 < unconfirmed_followed.generation <= confirmed
+        ]
         if not due:
             return
         for followed in due:

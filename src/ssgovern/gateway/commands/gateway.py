@@ -210,7 +210,7 @@ async def gateway(
         read_error_pages(error_pages) if error_pages else (),
         is_outermost=trusted_proxies == _NO_PROXIES,
     )
-    ports = {scheme: each for scheme, each in (("http", port), ("https", tls_port)) if each}
+    ports = {scheme: number for scheme, number in (("http", port), ("https", tls_port)) if number}
     labels = {**meta, "zone": zone} if zone else meta
     announce = announcer(target)
     is_default = click.get_current_context().get_parameter_source("host") is ParameterSource.DEFAULT
@@ -235,11 +235,11 @@ async def gateway(
     async def serve() -> None:
         await agent.wait_serving()
         shown = f"[{host}]" if ":" in host else host
-        urls = " and ".join(f"{scheme}://{shown}:{each}" for scheme, each in ports.items())
+        urls = " and ".join(f"{scheme}://{shown}:{number}" for scheme, number in ports.items())
         announce(f"{service} serves {urls}")
         if proxy_protocol:
             announce(f"it accepts only the PROXY protocol, from {', '.join(proxy_protocol)}")
-        if names := [f"{each.statuses}.{each.suffix}" for each in options.error_pages]:
+        if names := [f"{page.statuses}.{page.suffix}" for page in options.error_pages]:
             announce(f"its error pages are {', '.join(names)}")
         if not steering.rules.entries:
             announce(await _why_nothing_is_exposed(registry, key))
@@ -268,7 +268,9 @@ async def gateway(
             layout = GatewayLayout(options, credentials, hosts, recompose)
             async with registry, Agent(context, directory) as agent:
                 with report.while_needed():
-                    await agent.start_envoy(supervisor, [(host, each) for each in ports.values()])
+                    await agent.start_envoy(
+                        supervisor, [(host, number) for number in ports.values()]
+                    )
                     proxy = ProxyIdentity(
                         kind="gateway",
                         service=service,

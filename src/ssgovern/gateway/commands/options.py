@@ -67,7 +67,7 @@ def agent_client(
     on_connection: OnConnection,
 ) -> Registry:
     """Return a client with a disk cache, which holds only what these nodes have sent."""
-    nodes = ",".join(sorted(each.strip() for each in target.server.split(",")))
+    nodes = ",".join(sorted(part.strip() for part in target.server.split(",")))
     cache = directory.path / f"cache-{_short(nodes)}"
     return connected(target, on_connection, name=name, service=service, cache_dir=cache, zone=zone)
 

@@ -36,10 +36,12 @@ def with_few_headers(rules: RuleSet) -> tuple[RuleSet, list[str]]:
 
 def has_huge_expression(routes: Iterable[Resource]) -> bool:
     """Whether RE2 might refuse a regular expression of these routes for its size."""
-    matches = (each["match"] for each in routes)
+    matches = (route["match"] for route in routes)
     listed = (
-        test for each in matches for test in (*each["headers"], *each.get("query_parameters", ()))
+        test
+        for match in matches
+        for test in (*match["headers"], *match.get("query_parameters", ()))
     )
-    tests = (each.get("string_match", {}) for each in listed)
-    found = (each["safe_regex"]["regex"] for each in tests if "safe_regex" in each)
-    return any(program_size(each) > PROGRAM_MAX for each in found)
+    tests = (matcher.get("string_match", {}) for matcher in listed)
+    found = (test["safe_regex"]["regex"] for test in tests if "safe_regex" in test)
+    return any(program_size(regex) > PROGRAM_MAX for regex in found)

@@ -58,7 +58,10 @@ def visitors_of(route: RouteRule, side: SplitSide) -> list[Visitors]:
     """Return a side's kinds of requests. All sides' routes of one kind precede the next kind."""
     name, value = _COOKIE + digest(route.document), f"{digest(route.note)}.{digest(side.to)}"
     cookies = {form: text.format(name, value) for form, text in _FORMS.items()}
-    headers = [*(("set-cookie", each) for each in cookies.values()), ("cache-control", "private")]
+    headers = [
+        *(("set-cookie", cookie) for cookie in cookies.values()),
+        ("cache-control", "private"),
+    ]
     page = {
         "response_headers_to_add": [{"header": {"key": k, "value": v}} for k, v in headers],
         "metadata": {"filter_metadata": {BROWSER_HEADER: cookies}},

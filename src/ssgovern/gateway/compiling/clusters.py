@@ -85,7 +85,9 @@ class ServiceClusters:
         self._proxy, self._service = proxy, service
         # One endpoint that is no address would make Envoy reject the whole list.
         self._upstreams = [
-            Upstream(each, 0.0) for each in instances if parse_address(without_brackets(each.host))
+            Upstream(instance, 0.0)
+            for instance in instances
+            if parse_address(without_brackets(instance.host))
         ]
         self._server_names = sorted({self._server_name(e.instance) for e in self._upstreams} - {""})
         self._map = LaneMap(service, self._upstreams, lanes)
@@ -114,14 +116,15 @@ class ServiceClusters:
         destination = Destination(selector.to, refusal, crosses_lanes=selector.crosses_lanes)
         found = self._map.candidates(selector.lane, destination, ())
         chosen = [] if isinstance(found, CallRefusal) else found
-        members = [each.instance for each in chosen]
+        members = [upstream.instance for upstream in chosen]
         self.stand_ins.update(self._map.stand_ins(selector.lane, destination, chosen))
         if self._proxy.kind != "grpc":
-            speakers = members or [each.instance for each in self._upstreams]
+            speakers = members or [upstream.instance for upstream in self._upstreams]
             fields["typed_extension_protocol_options"] = self._protocol(speakers, call, breaker)
             if secured:
                 fields["transport_socket_matches"] = [
-                    _tls(each, self._proxy.trust, speakers) for each in self._server_names
+                    _tls(server_name, self._proxy.trust, speakers)
+                    for server_name in self._server_names
                 ]
         self.clusters[name] = {
             "name": name,
@@ -130,7 +133,7 @@ class ServiceClusters:
             **fields,
         }
         self.endpoints[name] = {"cluster_name": name, "endpoints": self._groups(members, balance)}
-        versions = {version_of(each) for each in members}
+        versions = {version_of(member) for member in members}
         version = versions.pop() if len(versions) == 1 else ""
         self.series[name] = Series(self._service, "", selector.lane, version)
         return name
@@ -166,7 +169,7 @@ class ServiceClusters:
         if not (self._proxy.trust and labels.get("secure", "").lower() == "true"):
             return ""
         # One name that is no host would make Envoy reject every cluster.
-        named = (labels.get(each, "") for each in ("server-name", "host"))
+        named = (labels.get(label, "") for label in ("server-name", "host"))
         return next(filter(_HOST_NAME.fullmatch, named), without_brackets(instance.host))
 
     @staticmethod
@@ -215,27 +218,29 @@ class ServiceClusters:
     def _groups(self, members: list[Instance], balance: model.BalancePolicy) -> list[Resource]:
         """Return the endpoints by locality. Near instances have the first priority."""
         zone = self._proxy.labels.get("zone") if balance.near == "zone" else None
-        if sum(each.zone == zone for each in members) < NEAR_INSTANCES_MIN:
+        if sum(instance.zone == zone for instance in members) < NEAR_INSTANCES_MIN:
             zone = None
         # Within a locality, gRPC's round robin ignores weights.
         by_weight = self._proxy.kind == "grpc" and not balance.key.startswith("header:")
-        heaviest = max((each.weight for each in members), default=1.0)
+        heaviest = max((instance.weight for instance in members), default=1.0)
         groups: dict[tuple[int, int, str], list[Resource]] = {}
         # gRPC rejects a list that has an address twice.
-        for _, each in sorted({str(Address(e.host, e.port).folded): e for e in members}.items()):
-            weight = max(1, round(each.weight / heaviest * _HEAVIEST))
-            priority = int(bool(zone) and each.zone != zone)
-            member: Resource = {"endpoint": _address(each.host, each.port)}
+        for _, instance in sorted(
+            {str(Address(e.host, e.port).folded): e for e in members}.items()
+        ):
+            weight = max(1, round(instance.weight / heaviest * _HEAVIEST))
+            priority = int(bool(zone) and instance.zone != zone)
+            member: Resource = {"endpoint": _address(instance.host, instance.port)}
             member |= {"load_balancing_weight": weight}
-            others = each.other_hosts if isinstance(each, ResolvedInstance) else ()
+            others = instance.other_hosts if isinstance(instance, ResolvedInstance) else ()
             apart = ""
             if others and self._proxy.kind != "grpc":
                 member["endpoint"]["additional_addresses"] = [
-                    _address(e, each.port) for e in others
+                    _address(e, instance.port) for e in others
                 ]
                 # Envoy reads these again for a known endpoint only if its locality changes.
                 apart = f"-{digest(others)}"
-            if name := self._server_name(each):
+            if name := self._server_name(instance):
                 member["metadata"] = {"filter_metadata": {_SOCKET_MATCH: {"name": name}}}
             groups.setdefault((priority, weight * by_weight, apart), []).append(member)
         return [
@@ -254,7 +259,7 @@ def _address(host: str, port: int) -> Resource:
 
 
 def _is_grpc(instances: list[Instance]) -> bool:
-    return {each.metadata.get("protocol", "").lower() for each in instances} == {"grpc"}
+    return {instance.metadata.get("protocol", "").lower() for instance in instances} == {"grpc"}
 
 
 def _tls(name: str, trust: str, instances: list[Instance]) -> Resource:

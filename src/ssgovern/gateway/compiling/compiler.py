@@ -118,14 +118,14 @@ class RuleCompiler:
                 # The cookie multiplies the routes, and must not displace a rule.
                 with suppress(TooManyRoutesError):
                     return self._compile(name, rules, instances, left_out)
-            rules = replace(rules, routes=tuple(replace(each, note="") for each in rules.routes))
+            rules = replace(rules, routes=tuple(replace(route, note="") for route in rules.routes))
         for field, kind in (*_SACRIFICES.items(), ("lanes", "lane")):
             try:
                 return self._compile(name, rules, instances, left_out)
             except TooManyRoutesError:
                 left_out += [kind] * bool(getattr(rules, field))
                 rules = replace(rules, **{field: ()})  # type: ignore[arg-type]
-        baseline = [each for each in instances if not each.metadata.get("lane")]
+        baseline = [instance for instance in instances if not instance.metadata.get("lane")]
         return self._compile(name, rules, baseline, left_out or ["lane"])
 
     def forget(self, name: str) -> None:
@@ -142,9 +142,9 @@ class RuleCompiler:
             except TooManyRoutesError:
                 routes.routes.clear()
                 faults.append(_too_many(self.proxy.service, ["lane"]))
-        own = self._obeyed(each for each in rules.limits if each.at == "callee")
+        own = self._obeyed(limit for limit in rules.limits if limit.at == "callee")
         filters, shared = compile_limits("@own", own, facts)
-        self.counted |= {counted_as("@own", each): ("", each) for each in own}
+        self.counted |= {counted_as("@own", rule): ("", rule) for rule in own}
         settings = self._pool.assign(None, filters) | facts.settings()
         if self.proxy.has_inbound and self.proxy.is_edge is not False:
             key = member_key(self.cluster_id, self.proxy.service)
@@ -183,7 +183,7 @@ class RuleCompiler:
             shared=shared,
             faults=(_too_many(name, left_out),) if left_out else (),
             stand_ins=stand_ins,
-            is_wsgi=any(each.metadata.get("wsgi") == "true" for each in instances),
+            is_wsgi=any(instance.metadata.get("wsgi") == "true" for instance in instances),
         )
 
     def _envoy_host(
@@ -193,7 +193,7 @@ class RuleCompiler:
         entrances = entrances_at(proxy.service, rules.lanes)
         if proxy.kind == "sidecar" and proxy.has_inbound:
             # As in the SDK, a share is drawn once: when the request arrives.
-            entrances = [(lane, each) for lane, each in entrances if each.share >= 1.0]
+            entrances = [(lane, entrance) for lane, entrance in entrances if entrance.share >= 1.0]
         if proxy.kind == "gateway" and not entrances:
             known["lane"] = None
         facts = Facts(CALLEE_FACTS, known)
@@ -204,8 +204,8 @@ class RuleCompiler:
             raise TooManyRoutesError
 
         sides = ("caller", "gateway") if proxy.kind == "gateway" else ("caller",)
-        limits = self._obeyed(each for each in rules.limits if each.at in sides)
-        is_switched = some(*(facts.condition(each.match) for each in rules.switches))
+        limits = self._obeyed(limit for limit in rules.limits if limit.at in sides)
+        is_switched = some(*(facts.condition(switch.match) for switch in rules.switches))
         filters, shared = compile_limits(
             statistics_name(name), limits, facts, opposite(is_switched)
         )
@@ -221,7 +221,9 @@ class RuleCompiler:
             "routes": routes.routes,
             "request_body_buffer_limit": RETRIED_BODY_BYTES_MAX,
             "typed_per_filter_config": self._pool.assign(name, filters) | facts.settings(),
-            "request_headers_to_add": [header_option(*each) for each in claims.items() if each[1]],
+            "request_headers_to_add": [
+                header_option(*entry) for entry in claims.items() if entry[1]
+            ],
             "request_headers_to_remove": [*facts.headers(), *claims],
         }
         return host, shared

@@ -60,8 +60,8 @@ PropertyTest = Callable[[str, Patterns], Condition]
 
 def every(*parts: Condition) -> Condition:
     """Return the condition that all parts hold."""
-    left = tuple(each for each in parts if each is not True)
-    if any(each is False for each in left):
+    left = tuple(part for part in parts if part is not True)
+    if any(condition is False for condition in left):
         return False
     return Every(left) if len(left) > 1 else left[0] if left else True
 
@@ -87,7 +87,7 @@ def condition_of(match: Match, test: PropertyTest) -> Condition:
         wanted += [(f"{source}:{name}", patterns) for name, patterns in labels]
     return every(
         *(test(key, patterns) for key, patterns in wanted if patterns),
-        not match.any or some(*(condition_of(each, test) for each in match.any)),
+        not match.any or some(*(condition_of(alternative, test) for alternative in match.any)),
         match.not_ is None or opposite(condition_of(match.not_, test)),
     )
 
@@ -122,7 +122,7 @@ def _fits(patterns: Patterns, one_of: Callable[[list[str]], Condition]) -> Condi
 def _one_of(header: str, patterns: list[str], is_path: bool) -> HeaderTest:
     if "*" in patterns:
         return HeaderTest(header, "present")
-    forms = [_form(each, is_path) for each in patterns]
+    forms = [_form(pattern, is_path) for pattern in patterns]
     fits_empty = matching.compile_patterns(tuple(patterns), is_path=is_path)("")
     if len(forms) == 1:
         return HeaderTest(header, *forms[0], fits_empty)
@@ -178,11 +178,11 @@ def alternatives(
 
 
 def _combined(left: list[Alternative], right: list[Alternative]) -> Iterator[Alternative]:
-    for one in left:
+    for conjunction in left:
         for other in right:
-            both = one | other
+            both = conjunction | other
             exact = [test.header for test, passes in both.items() if passes and test.how == "exact"]
-            if both == other | one and len(exact) == len(set(exact)):
+            if both == other | conjunction and len(exact) == len(set(exact)):
                 yield both
 
 
@@ -221,12 +221,12 @@ def route_matches(match: Match) -> list[Resource]:
     """
     matches = []
     for way in alternatives(condition_of(match, _entry_test)):
-        query = [each for each in way if each.header.startswith("query:")]
+        query = [test for test in way if test.header.startswith("query:")]
         if not all(map(way.pop, query)):
             raise ValueError("an entry cannot exclude a value of a query parameter")
         parameters = [
-            {"name": each.header.partition(":")[2], "string_match": _string_match(each)}
-            for each in query
+            {"name": test.header.partition(":")[2], "string_match": _string_match(test)}
+            for test in query
         ]
         matches.append(
             {"prefix": "", "headers": header_matchers(way), "query_parameters": parameters}
@@ -263,7 +263,9 @@ def _rpc_in(patterns: list[str]) -> Condition:
 def _parameter_in(name: str, patterns: list[str]) -> Condition:
     def fits(expression: str) -> Condition:
         names = raw_values.query_names(name)
-        return some(*(HeaderTest(f"query:{each}", "safe_regex", expression) for each in names))
+        return some(
+            *(HeaderTest(f"query:{spelling}", "safe_regex", expression) for spelling in names)
+        )
 
     strict, lenient = raw_values.query_value(tuple(patterns))
     whole = HeaderTest(":path", "safe_regex", raw_values.WELL_FORMED_QUERY, fits_empty=False)
@@ -278,7 +280,7 @@ def cookie_in(name: str, patterns: list[str]) -> Condition:
         return HeaderTest("cookie", "safe_regex", header, fits_empty=False)
 
     value = raw_values.cookie_value(tuple(patterns))
-    if not any(each.startswith("~") for each in patterns):
+    if not any(pattern.startswith("~") for pattern in patterns):
         return fits(f'"?(?:{value})"?')
     # The quotes are no part of the value, so `.+` must not fit `""`.
     return some(fits(f'"(?:{value})"'), every(fits(value), opposite(fits('"[^;]*"'))))
@@ -312,7 +314,7 @@ def predicate_of(condition: Condition) -> Resource:
         case Opposite(part):
             return {"not_matcher": predicate_of(part)}
         case Every(parts):
-            return {"and_matcher": {"predicate": [predicate_of(each) for each in parts]}}
+            return {"and_matcher": {"predicate": [predicate_of(operand) for operand in parts]}}
         case HeaderTest():
             value = _string_match(condition)
             if "safe_regex" in value:

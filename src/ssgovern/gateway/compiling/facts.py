@@ -77,7 +77,7 @@ class Facts:
 
     def counter(self, keys: Sequence[Key]) -> str:
         """Return a header that holds the keys' values, each quoted and after a comma."""
-        return self._want(counter=[self._source(each) for each in keys])
+        return self._want(counter=[self._source(key) for key in keys])
 
     def answer(self, status: int, headers: Mapping[str, str], body: bytes) -> str:
         """Return the value of `ssg-answer` for which the script replaces a response."""
@@ -96,7 +96,7 @@ class Facts:
 
     def headers(self) -> list[str]:
         """Return the headers of the script that must not reach the callee."""
-        return [each for each in self._wanted if each.startswith("ssg-fact")]
+        return [header for header in self._wanted if header.startswith("ssg-fact")]
 
     def _source(self, key: Key) -> str:
         return f"text:{self._known[key] or ''}" if key in self._known else key

@@ -77,7 +77,7 @@ class FilterPool:
 
     def filters(self) -> list[Resource]:
         """Return the filters for a listener."""
-        types = [extension(each)["@type"] for each in (_LOCAL, _SHARED, _CONCURRENCY, _MATCHED)]
+        types = [extension(name)["@type"] for name in (_LOCAL, _SHARED, _CONCURRENCY, _MATCHED)]
         source = {"config_source": ADS, "type_urls": types}
         names = (name for stage in STAGES for name in self._names[stage])
         return [{"name": name, "disabled": True, "config_discovery": source} for name in names]
@@ -85,13 +85,16 @@ class FilterPool:
     def assign(self, owner: object, wanted: Mapping[LimitFilter, Resource]) -> Resource:
         """Replace an owner's limits. Return the `typed_per_filter_config` that enables them."""
         before = self._held.pop(owner, {})
-        held = {each: before.pop(each, "") or self._take(each.stage) for each in wanted}
-        for each, name in before.items():
+        held = {
+            limit_filter: before.pop(limit_filter, "") or self._take(limit_filter.stage)
+            for limit_filter in wanted
+        }
+        for limit_filter, name in before.items():
             # Reuse it as late as possible: Envoy may still have routes that enable it.
-            self._free[each.stage].append(name)
+            self._free[limit_filter.stage].append(name)
             self._set(name, _UNUSED)
-        for each, name in held.items():
-            self._set(name, wanted[each])
+        for limit_filter, name in held.items():
+            self._set(name, wanted[limit_filter])
         if held:
             self._held[owner] = held
         return dict.fromkeys(held.values(), _ENABLED)
@@ -250,7 +253,7 @@ def _answer_headers(rule: LimitRule, facts: Facts) -> list[Resource]:
     if answer.body or headers.keys() - {"retry-after"} or answer.status not in ENVOY_STATUSES:
         # The script also sets the headers: Envoy takes only ten here, and sets its own type.
         return [header_option("ssg-answer", facts.answer(answer.status, headers, answer.body))]
-    return [header_option(*each) for each in headers.items()]
+    return [header_option(*entry) for entry in headers.items()]
 
 
 def only_for(condition: Condition, settings: Resource) -> Resource:

@@ -46,7 +46,7 @@ def grpc_routes(
     """Return the routes. Raises TooManyRoutesError."""
     deciding = (*rules.switches, *rules.routes, *rules.calls, *rules.breakers)
     matches = [match for rule in deciding for match in model.matches_of(rule)]
-    named = {each.removeprefix("!") for match in matches for each in match.lane}
+    named = {pattern.removeprefix("!") for match in matches for pattern in match.lane}
     found = routes.RouteList(is_envoy=False)
     for path, where in _paths(matches):
         for lane in (*sorted({*clusters.lanes, *named}), ""):
@@ -58,20 +58,22 @@ def grpc_routes(
                     refusal = routes.fault_settings(0.0, _code_of(switch.answer))
                     refusal["route"] = {"cluster": clusters.name_of(Selector())}
                     found.add(every(in_lane, condition), refusal, **where)
-            for each in routes.combinations(rules, test):
-                fields = _fields(lane if lane in clusters.lanes else "", each, clusters)
-                found.add(every(in_lane, each.condition), fields, **where)
+            for combination in routes.combinations(rules, test):
+                fields = _fields(lane if lane in clusters.lanes else "", combination, clusters)
+                found.add(every(in_lane, combination.condition), fields, **where)
     return found.routes
 
 
 def _paths(matches: list[model.Match]) -> Iterator[tuple[str, Resource]]:
     """Yield groups of paths that no rule tells apart: one of the paths, and a route's match."""
-    named = {each.removeprefix("!") for match in matches for each in match.path}
-    named |= {f"/{each.removeprefix('!')}" for match in matches for each in match.rpc}
+    named = {pattern.removeprefix("!") for match in matches for pattern in match.path}
+    named |= {f"/{pattern.removeprefix('!')}" for match in matches for pattern in match.rpc}
     # gRPC drops a route that no method can match, and so a later route would get its calls.
-    for path in sorted(each for each in named if re.fullmatch(r"/[^/]+/[^/]*[^/*]", each)):
+    for path in sorted(pattern for pattern in named if re.fullmatch(r"/[^/]+/[^/]*[^/*]", pattern)):
         yield path, {"path": path}
-    prefixes = {each[:-1] for each in named if re.fullmatch(r"/[^/]*(/[^/]*)?\*", each)} | {"/"}
+    prefixes = {
+        pattern[:-1] for pattern in named if re.fullmatch(r"/[^/]*(/[^/]*)?\*", pattern)
+    } | {"/"}
     for prefix in sorted(prefixes, reverse=True):
         yield f"{prefix}\0", {"prefix": prefix}
 

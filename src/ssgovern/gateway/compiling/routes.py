@@ -108,13 +108,13 @@ class RouteList:
         self, entrances: Sequence[tuple[str, model.LaneEntrance]], facts: Facts
     ) -> None:
         """Add routes that name a lane. `facts.lua` then puts the request there, and routes anew."""
-        for number, (lane, each) in enumerate(entrances):
+        for number, (lane, entrance) in enumerate(entrances):
             # Without a key, each entrance draws on its own.
-            salt = lane if each.sticky else f"entrance {number}"
+            salt = lane if entrance.sticky else f"entrance {number}"
             condition = every(
                 facts.test("lane", ("!*",)),
-                facts.condition(each.match),
-                facts.within(each.share, each.sticky, salt),
+                facts.condition(entrance.match),
+                facts.within(entrance.share, entrance.sticky, salt),
             )
             metadata = {"filter_metadata": {facts.filter_name: {"lane": lane}}}
             self.add(condition, {"route": {"cluster": UNDECIDED}, "metadata": metadata})
@@ -126,10 +126,10 @@ def entrances_at(
 ) -> list[tuple[str, model.LaneEntrance]]:
     """Return the entrances at a service, each with its lane's name."""
     return [
-        (lane.name, each)
+        (lane.name, entrance)
         for lane in lanes
-        for each in lane.enter
-        if compile_patterns(each.at)(service or None)
+        for entrance in lane.enter
+        if compile_patterns(entrance.at)(service or None)
     ]
 
 
@@ -149,22 +149,22 @@ class EnvoyRoutes(RouteList):
         found = list(combinations(rules, facts.test))
         for lane in (*self._clusters.lanes, ""):
             in_lane = facts.test("lane", (lane,)) if lane else True
-            for each in () if in_lane is False else found:
-                condition = every(in_lane, each.condition)
-                if (fault := each.route.fault) is not None:
+            for combination in () if in_lane is False else found:
+                condition = every(in_lane, combination.condition)
+                if (fault := combination.route.fault) is not None:
                     is_hit = every(condition, facts.within(fault.share, "", "fault"))
                     delay = fault_settings(fault.delay_s)
                     if fault.answer is None:
-                        self._add_sides(lane, each._replace(condition=is_hit), delay)
+                        self._add_sides(lane, combination._replace(condition=is_hit), delay)
                     else:
                         self.add(is_hit, delay | answer_fields(fault.answer))
-                self._add_sides(lane, each._replace(condition=condition), {})
+                self._add_sides(lane, combination._replace(condition=condition), {})
 
     def _add_sides(self, lane: str, rules: Combination, more: Resource) -> None:
         route, clusters = rules.route, self._clusters
-        sides = [each for each in route.split if each.weight]
+        sides = [split_side for split_side in route.split if split_side.weight]
         sides = sides or [model.SplitSide(to=route.to, weight=1)]
-        sums = list(accumulate(each.weight for each in sides))
+        sums = list(accumulate(split_side.weight for split_side in sides))
         has_cookie = keeps_browsers(route) and not lane
         kinds = zip(
             *(visitors_of(route, e) if has_cookie else [Visitors()] for e in sides), strict=True
@@ -203,7 +203,7 @@ class EnvoyRoutes(RouteList):
             "request_headers_mutations": [
                 {"append": header_option("ssg-mirror", "1")},
                 # A copy that joined the transaction would be committed with it.
-                *({"remove": each} for each in XID_HEADERS),
+                *({"remove": header} for header in XID_HEADERS),
             ],
         }
         return {"request_mirror_policies": [policy]}
@@ -234,7 +234,7 @@ def _pattern_of(match: model.Match) -> str:
 
 
 def _deadline(call: model.CallRule) -> Resource:
-    limits = [each for each in (call.timeout_s, call.attempt_timeout_s) if each]
+    limits = [timeout_s for timeout_s in (call.timeout_s, call.attempt_timeout_s) if timeout_s]
     if not limits:
         return {}
     left_ms = max(1, min(round(min(limits) * 1000), _TIMEOUT_MS_MAX))
@@ -256,7 +256,7 @@ def _timings(call: model.CallRule) -> Iterator[tuple[Condition, Resource]]:
     repeated = _retries(policy, is_repeatable=True)
     if repeated != unsent and policy.methods:
         # The repeat of a call that has joined a transaction would add a second branch.
-        without_xid = (header_fits(each, ("!*",)) for each in XID_HEADERS)
+        without_xid = (header_fits(header, ("!*",)) for header in XID_HEADERS)
         is_repeatable = every(header_fits(":method", policy.methods), *without_xid)
         yield is_repeatable, {"timeout": timeout, "retry_policy": repeated | attempt}
     yield True, {"timeout": timeout, "retry_policy": unsent | attempt}

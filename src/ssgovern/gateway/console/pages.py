@@ -71,17 +71,17 @@ async def overview(site: Site, call: ConsoleCall) -> View:
     if not (own or any(queries.may_see(DocumentName(key.service, e)) for e in GATEWAY_KINDS)):
         queries.check(DocumentName(key.service, "entry"), "config-read")
     rows = rule_rows(own, site.backend.runtime.wall_ms() / 1000.0)
-    names = () if isinstance(listed, SsGovernError) else (each.name for each in listed)
-    others = sorted({each.service for each in names if each.kind == "entry"} - {key.service})
+    names = () if isinstance(listed, SsGovernError) else (document.name for document in listed)
+    others = sorted({name.service for name in names if name.kind == "entry"} - {key.service})
 
     def shown(kind: str) -> list[RuleRow]:
         wanted = filters.q.strip().casefold()
-        of_kind = (each for each in rows if each.stored.name.kind == kind)
+        of_kind = (row for row in rows if row.stored.name.kind == kind)
         return [e for e in of_kind if not wanted or wanted in _words_of(e, renderer.language)]
 
     place = {"ns": key.namespace, "group": key.group, "service": key.service}
     figures, most = await _figures(site, call, queries), limits.CONSOLE_ROWS_MAX
-    clients = sorted(shown("consumer"), key=lambda each: each.rule.name)
+    clients = sorted(shown("consumer"), key=lambda row: row.rule.name)
     pieces = {
         "gateway-notices": renderer.piece(
             "gateway_notices", place, others, fault, await _problems(queries, bool(rows))
@@ -90,7 +90,7 @@ async def overview(site: Site, call: ConsoleCall) -> View:
             "gateway_entries",
             queries,
             DocumentName(key.service, "entry"),
-            sorted(shown("entry"), key=lambda each: not getattr(each.rule, "hosts", ())),
+            sorted(shown("entry"), key=lambda row: not getattr(row.rule, "hosts", ())),
             most,
             figures,
             f"/gateway?{urlencode({**place, 'q': filters.q})}",
@@ -108,7 +108,7 @@ async def overview(site: Site, call: ConsoleCall) -> View:
             _is_key_missing(rows, queries),
         ),
     }
-    view = View({name: wrapped(name, each) for name, each in pieces.items()})
+    view = View({name: wrapped(name, markup) for name, markup in pieces.items()})
     waiting = await queries.waiting(key.service)
     view.pieces["config-waiting"] = renderer.piece("config_waiting", waiting)
     return view
@@ -125,11 +125,11 @@ def _words_of(row: RuleRow, language: Language) -> str:
 
 def _is_key_missing(rows: list[RuleRow], queries: RuleQueries) -> bool:
     """Whether an entry asks for a key although the gateway has no consumer."""
-    rules = [each.rule for each in rows]
+    rules = [row.rule for row in rows]
     return (
         queries.may_see(DocumentName(queries.key.service, "consumer"))
-        and any(isinstance(each, EntryRule) and each.on and each.auth.keys for each in rules)
-        and not any(isinstance(each, ConsumerRule) for each in rules)
+        and any(isinstance(rule, EntryRule) and rule.on and rule.auth.keys for rule in rules)
+        and not any(isinstance(rule, ConsumerRule) for rule in rules)
     )
 
 
@@ -138,7 +138,7 @@ async def _problems(queries: RuleQueries, has_rules: bool) -> list[str] | None:
     found = await queries.followers() if queries.may_see_service() and has_rules else None
     if found is None or isinstance(found, SsGovernError):
         return []
-    return sorted({each.problem for each in found} - {""})[:10] if found else None
+    return sorted({follower.problem for follower in found} - {""})[:10] if found else None
 
 
 async def _figures(site: Site, call: ConsoleCall, queries: RuleQueries) -> Figures:
@@ -151,7 +151,7 @@ async def _figures(site: Site, call: ConsoleCall, queries: RuleQueries) -> Figur
         visit = PageVisit(site, call, address)
         scope = visit.scope(visit.window(settled=True))
         query = BreakdownQuery(**scope, service=key.service, by="route", top=_ROUTES_MAX)
-        by_route = {each.name: each for each in (await visit.ask(query)).groups}
+        by_route = {calls.name: calls for calls in (await visit.ask(query)).groups}
         await visit.load_bounds()
         fault = "; ".join(f"{id_}: {reason}" for id_, reason in visit.missing.items())
         return Figures(visit.address, by_route, fault)
@@ -207,7 +207,7 @@ async def change_consumer(site: Site, call: ConsoleCall) -> Response:
 
 
 def _target_of(call: ConsoleCall) -> tuple[ServiceKey, _Action]:
-    key = rules_key(*(call.names[each] for each in ("namespace", "group", "service")))
+    key = rules_key(*(call.names[field] for field in ("namespace", "group", "service")))
     for action in _ACTIONS:
         if action == call.names["action"]:
             return key, action

@@ -63,7 +63,10 @@ def ranges_of(networks: Iterable[str]) -> list[Resource]:
         elif network.overlaps(MAPPED):
             # A network such as ::/0 holds no IPv4 client, however that client is spelled.
             others = IPv6Network(network).address_exclude(MAPPED)
-            ranges[-1:] = [_range(str(each.network_address), each.prefixlen) for each in others]
+            ranges[-1:] = [
+                _range(str(other_network.network_address), other_network.prefixlen)
+                for other_network in others
+            ]
     return ranges
 
 
@@ -74,7 +77,7 @@ def _range(address: str, bits: int) -> Resource:
 @cache
 def _source(*names: str) -> str:
     folder = files("ssgovern.gateway.entries")
-    return "".join(folder.joinpath(each).read_text("utf-8") for each in names)
+    return "".join(folder.joinpath(name).read_text("utf-8") for name in names)
 
 
 def back_script() -> Resource:
@@ -93,7 +96,7 @@ def script_settings(consumers: Iterable[model.ConsumerRule]) -> Resource:
 def token_settings(entries: Iterable[model.EntryRule], credentials: Credentials) -> Resource:
     """Return the settings of the filter that checks tokens."""
     providers = {}
-    for check in dict.fromkeys(each.auth.jwt for each in entries if each.auth.jwt):
+    for check in dict.fromkeys(entry.auth.jwt for entry in entries if entry.auth.jwt):
         if key_set := key_set_of(check, credentials).text:
             providers[digest(check)] = _provider(check, key_set)
     return extension(
@@ -104,7 +107,7 @@ def token_settings(entries: Iterable[model.EntryRule], credentials: Credentials)
 
 
 def _provider(check: model.JwtCheck, key_set: str) -> Resource:
-    places = [each.partition(":")[::2] for each in check.places]
+    places = [place.partition(":")[::2] for place in check.places]
     return {
         "issuer": check.issuer,
         "audiences": list(check.audiences),
@@ -156,12 +159,12 @@ def _response_changes(entry: model.EntryRule) -> list[Resource]:
     if entry.cors and not entry.cors.credentials:
         # Envoy echoes the origin even for `*`, so a service's header would trust every site.
         changes.append({"remove": "access-control-allow-credentials"})
-    changes += ({"append": _response_header(*each)} for each in edits.set)
+    changes += ({"append": _response_header(*header)} for header in edits.set)
     beside = {"append_action": "APPEND_IF_EXISTS_OR_ADD"}
-    changes += ({"append": _response_header(*each) | beside} for each in edits.add)
+    changes += ({"append": _response_header(*header) | beside} for header in edits.add)
     replaced = *edits.remove, *dict(edits.set)
     if "set-cookie" in replaced:
-        changes += ({"append": each} for each in COOKIES_AGAIN)
+        changes += ({"append": header} for header in COOKIES_AGAIN)
     if "cache-control" in replaced:
         changes.append({"append": PRIVATE_WITH_COOKIE})
     if entry.cors:
@@ -176,14 +179,14 @@ def _response_header(name: str, value: str) -> Resource:
     if not value or name not in ("cache-control", "expires") or _UNSHARED.search(value):
         return option
     # Escapes keep the user's text from being read as part of the expression.
-    text = "".join(f"\\u{ord(each):04x}" for each in value)
+    text = "".join(f"\\u{ord(character):04x}" for character in value)
     header = {"key": name, "value": f"%CEL(response.code < 400 ? '{text}' : '')%"}
     return option | {"header": header, "keep_empty_value": False}
 
 
 def _addresses(entry: model.EntryRule) -> Resource:
     def within(networks: Iterable[str]) -> Resource:
-        return {"or_ids": {"ids": [{"remote_ip": each} for each in ranges_of(networks)]}}
+        return {"or_ids": {"ids": [{"remote_ip": cidr} for cidr in ranges_of(networks)]}}
 
     tests = [within(entry.allow)] if entry.allow else []
     tests += [{"not_id": within(entry.deny)}] if entry.deny else []
@@ -204,7 +207,7 @@ def cors_settings(policy: model.CorsPolicy) -> Resource:
 
     return extension(
         "filters.http.cors.v3.CorsPolicy",
-        allow_origin_string_match=[origin(each) for each in policy.origins],
+        allow_origin_string_match=[origin(allowed) for allowed in policy.origins],
         allow_methods="*" if "*" in policy.methods else ",".join(policy.methods),
         allow_headers="*" if "*" in policy.headers else ",".join(policy.headers),
         expose_headers=",".join(policy.expose),
@@ -288,7 +291,7 @@ def _action(entry: model.EntryRule) -> Resource:
             "drops_query": not redirect.keeps_query,
         }
         changes = {"scheme": redirect.scheme, "port": str(redirect.port or "")}
-        told |= {name: each for name, each in changes.items() if each}
+        told |= {name: change for name, change in changes.items() if change}
         return told | (_template(entry, path or "/", redirect.query) if redirect.to else {})
     to = domain_of(callee_of(entry))
     if entry.rewrite:
@@ -300,7 +303,7 @@ def _as_pattern(text: str) -> str:
     """Return the Lua pattern of a path's text, whose escapes may be in either case."""
 
     def spelled(found: re.Match[str]) -> str:
-        digits = "".join(f"[{each.lower()}{each.upper()}]" for each in found[0][1:])
+        digits = "".join(f"[{character.lower()}{character.upper()}]" for character in found[0][1:])
         return f"%{found[0][0]}{digits}"
 
     return re.sub(r"%[0-9a-fA-F]{2}|\W", spelled, text)
@@ -310,16 +313,16 @@ def _template(entry: model.EntryRule, template: str, query: str) -> Resource:
     """Return a Lua pattern, and the new path and query as texts and numbers of its captures."""
     source = captures_of(entry)
     pattern = "".join(
-        ("(.*)" if spans_segments(each) else "([^/]+)") if at % 2 else _as_pattern(each)
-        for at, each in enumerate(source)
+        ("(.*)" if spans_segments(piece) else "([^/]+)") if at % 2 else _as_pattern(piece)
+        for at, piece in enumerate(source)
     )
 
     def pieces(text: str) -> list[str | int]:
         split = enumerate(WILDCARD.split(text))
-        return [source[1::2].index(each) + 1 if at % 2 else each for at, each in split]
+        return [source[1::2].index(piece) + 1 if at % 2 else piece for at, piece in split]
 
     told: Resource = {"pattern": f"^{pattern}$", "pieces": pieces(template)}
     if query:
-        names = (unquote_plus(each.partition("=")[0]) for each in query.split("&"))
+        names = (unquote_plus(part.partition("=")[0]) for part in query.split("&"))
         told |= {"query": pieces(query), "parameters": dict.fromkeys(names, True)}
     return told

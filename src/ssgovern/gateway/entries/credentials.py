@@ -136,7 +136,7 @@ class CredentialWatcher:
 
     def want(self, rules: RuleSet) -> None:
         """Follow the key sets that these entries need, and no others."""
-        sources = (source_of(each.auth.jwt) for each in rules.entries if each.auth.jwt)
+        sources = (source_of(entry.auth.jwt) for entry in rules.entries if entry.auth.jwt)
         self._due_s = {e: self._due_s.get(e, 0.0) for e in sources if not e.startswith("{")}
         kept = {name: e for name, e in self.current.key_sets.items() if name in self._due_s}
         self.current = replace(self.current, key_sets=kept)
@@ -246,7 +246,7 @@ def _pairs(directory: Path) -> Iterator[tuple[Path, Path]]:
         # If two chains have the same key, `fullchain` is the one with the intermediates.
         for chain in sorted(folder.iterdir(), key=lambda e: (e.stem == "fullchain", e.name)):
             names = _KEY_FILES.get(chain.name, ""), f"{chain.stem}.key", f"{chain.stem}-key.pem"
-            key = next((folder / each for each in names if (folder / each).is_file()), None)
+            key = next((folder / name for name in names if (folder / name).is_file()), None)
             if key is not None and chain.suffix in (".crt", ".pem", ".cer"):
                 chains[key] = chain
         yield from ((chain, key) for key, chain in chains.items())
@@ -258,7 +258,7 @@ def _is_for_servers(chain: Path) -> bool:
         extensions = x509.load_pem_x509_certificate(_read(chain)).extensions
     except ValueError:
         raise OSError(0, "the first is no certificate in PEM") from None
-    values = {type(each.value): each.value for each in extensions}
+    values = {type(extension.value): extension.value for extension in extensions}
     uses, purposes = values.get(x509.KeyUsage), values.get(x509.ExtendedKeyUsage)
     if purposes is not None and ExtendedKeyUsageOID.SERVER_AUTH not in purposes:
         return False

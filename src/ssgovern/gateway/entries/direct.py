@@ -76,8 +76,8 @@ def direct_routes(
 
 
 def _is_plain(entry: EntryRule) -> bool:
-    others = (each for each in fields(entry) if each.name not in _PLAIN_FIELDS)
-    return all(getattr(entry, each.name) == each.default for each in others)
+    others = (field for field in fields(entry) if field.name not in _PLAIN_FIELDS)
+    return all(getattr(entry, field.name) == field.default for field in others)
 
 
 def _is_blind_to_script(route: Resource) -> bool:
@@ -86,5 +86,5 @@ def _is_blind_to_script(route: Resource) -> bool:
         route.keys() <= _ROUTE_FIELDS
         and route["route"].keys() <= _ACTION_FIELDS
         and route["match"] | {"headers": []} == {"prefix": "", "headers": []}
-        and all(each["name"] in _UNCHANGED_HEADERS for each in route["match"]["headers"])
+        and all(header["name"] in _UNCHANGED_HEADERS for header in route["match"]["headers"])
     )

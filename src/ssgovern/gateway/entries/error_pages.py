@@ -40,7 +40,7 @@ class ErrorPage(NamedTuple):
 def read_error_pages(folder: Path) -> tuple[ErrorPage, ...]:
     """Return the pages in a folder, which may hold other files too. Raises ConfigError."""
     try:
-        paths = sorted(each for each in folder.iterdir() if _FILE_NAME.fullmatch(each.name.lower()))
+        paths = sorted(path for path in folder.iterdir() if _FILE_NAME.fullmatch(path.name.lower()))
         pages = tuple(map(_read, paths))
     except OSError as error:
         raise ConfigError(f"--error-pages: {error.filename}: {error.strerror}") from None
@@ -70,7 +70,7 @@ def local_replies(pages: Sequence[ErrorPage]) -> Resource:
     mappers = [{"filter": _when(" || ".join(_KEPT))}]
     for suffix, condition in (("html", _WANTS_HTML), ("json", "true"), ("html", "true")):
         # Digits sort before `x`, so the narrowest page comes first.
-        mappers += (_mapper(each, condition) for each in sorted(pages) if each.suffix == suffix)
+        mappers += (_mapper(page, condition) for page in sorted(pages) if page.suffix == suffix)
     return {"local_reply_config": {"mappers": mappers}}
 
 

@@ -93,7 +93,7 @@ class _Way(NamedTuple):
 
 def services_named(rules: RuleSet) -> set[str]:
     """Return the services that the entries forward to or ask."""
-    asked = {each.auth.ask.service for each in rules.entries if each.auth.ask}
+    asked = {entry.auth.ask.service for entry in rules.entries if entry.auth.ask}
     return asked | {e.forward for entry in rules.entries for e in entry.branches if e.forward}
 
 
@@ -111,7 +111,7 @@ def compile_gateway(
     for entry in rules.entries:
         compiled[id(entry)], problem = _compile_entry(entry, options, callees, credentials)
         problems += [f"{entry.id} answers 503: {problem}"] if problem else []
-    hosts = sorted({meaning.ANY_HOST, *(host for each in rules.entries for host in each.hosts)})
+    hosts = sorted({meaning.ANY_HOST, *(host for rule in rules.entries for host in rule.hosts)})
     tried = {host: meaning.entries_at(host, rules.entries) for host in hosts}
     problems += dict.fromkeys(
         f"{entry.id} refuses odd paths: {rival} comes first, and may guard some of its paths"
@@ -122,7 +122,7 @@ def compile_gateway(
     # The script finds the client behind proxies, and the gateway's own limits read its results.
     if not (options.trusted_proxies or guard.table["typed_per_filter_config"]):
         _add_direct_routes(compiled, tried, callees)
-    named = {forwarding.callee_of(each) for entry in rules.entries for each in entry.branches}
+    named = {forwarding.callee_of(rule) for entry in rules.entries for rule in entry.branches}
     forwarded = sorted(named & callees.keys())
     table = {
         **TABLE,
@@ -137,8 +137,8 @@ def compile_gateway(
             *guard.table.get("request_headers_to_remove", ()),
         ],
         "virtual_hosts": [
-            *(_host(host, each, rules, compiled) for host, each in tried.items()),
-            *({**callees[each].host, "domains": [admitting.domain_of(each)]} for each in forwarded),
+            *(_host(host, entries, rules, compiled) for host, entries in tried.items()),
+            *({**callees[name].host, "domains": [admitting.domain_of(name)]} for name in forwarded),
         ],
     }
     settings = {
@@ -150,16 +150,18 @@ def compile_gateway(
         {
             "name": name,
             "tls_certificate": {
-                "certificate_chain": {"inline_bytes": urlsafe_b64encode(each.chain).decode()},
-                "private_key": {"inline_bytes": urlsafe_b64encode(each.key).decode()},
+                "certificate_chain": {
+                    "inline_bytes": urlsafe_b64encode(certificate.chain).decode()
+                },
+                "private_key": {"inline_bytes": urlsafe_b64encode(certificate.key).decode()},
             },
         }
-        for name, each in certificates.items()
+        for name, certificate in certificates.items()
     ]
     return GatewayResources(
         list(listeners_of(options, filters, certificates)),
         [table],
-        [{"name": name, "typed_config": each} for name, each in settings.items()],
+        [{"name": name, "typed_config": config} for name, config in settings.items()],
         secrets,
         problems,
     )
@@ -171,11 +173,11 @@ def _add_direct_routes(
     callees: Mapping[str, CompiledService],
 ) -> None:
     """Put routes without the script before those of the first entries that can have them."""
-    entries = {id(each): each for entries in tried.values() for each in entries}
-    copies = Counter(id(each) for entries in tried.values() for each in entries)
+    entries = {id(rule): rule for entries in tried.values() for rule in entries}
+    copies = Counter(id(rule) for entries in tried.values() for rule in entries)
     room = direct.ROUTES_MAX
     for key, entry in entries.items():
-        own = [each for each in compiled[key].routes if "metadata" in each]
+        own = [route for route in compiled[key].routes if "metadata" in route]
         if own and entry.forward:
             routes = list(direct.direct_routes(entry, own, callees[entry.forward]))
             if (room := room - len(routes) * copies[key]) < 0:
@@ -189,12 +191,12 @@ def _host(
     host: str, entries: Sequence[EntryRule], rules: RuleSet, compiled: Mapping[int, _EntryRoutes]
 ) -> Resource:
     first: list[Resource] = []
-    if host.startswith("*") and any(each.hosts for each in rules.entries):
+    if host.startswith("*") and any(rule.hosts for rule in rules.entries):
         # Such a host fits no entry's name, but a server may read one of these names in it.
         plain = {"safe_regex": {"regex": meaning.PLAIN_HOST}}
         odd = {"name": ":authority", "string_match": plain, "invert_match": True}
         first.append(_refusal({"prefix": "", "headers": [odd]}, 400, "The host is ambiguous."))
-    routes = [IndexedRoute(each) for each in (*first, *_ambiguous_routes(entries, compiled))]
+    routes = [IndexedRoute(route) for route in (*first, *_ambiguous_routes(entries, compiled))]
     # Lookalikes wait for an entry with another guard, so that most requests meet none of them.
     waiting: list[IndexedRoute] = []
     before = None
@@ -203,8 +205,10 @@ def _host(
             routes += waiting
             waiting, before = [], guard
         own = compiled[id(entry)]
-        routes += (IndexedRoute(each, own.paths) for each in own.routes)
-        waiting += (IndexedRoute(each, own.paths, is_lookalike=True) for each in own.lookalikes)
+        routes += (IndexedRoute(route, own.paths) for route in own.routes)
+        waiting += (
+            IndexedRoute(lookalike, own.paths, is_lookalike=True) for lookalike in own.lookalikes
+        )
     # The name is part of those of its routes' statistics, and no service's host has a dot.
     return {"name": f"entries.{digest(host)}", "domains": [host], **routing_fields(routes)}
 
@@ -241,7 +245,7 @@ def _compile_entry(
     except ValueError as error:
         problem = f"{error}, and so do all later entries for the requests that it may match"
         matches, similar = _matches_of(entry, match := _testable_part(entry))
-    lookalikes = [_refusal(each, 400, _AMBIGUOUS) for each in similar]
+    lookalikes = [_refusal(route_match, 400, _AMBIGUOUS) for route_match in similar]
     if not problem:
         try:
             settings = admitting.filter_settings(entry, credentials)
@@ -251,7 +255,7 @@ def _compile_entry(
         else:
             routes = list(_routes(entry, matches, options, settings, ways))
             return _EntryRoutes(routes, lookalikes, match.path), problem
-    closed = [_refusal(each, 503, _CLOSED) for each in matches]
+    closed = [_refusal(route_match, 503, _CLOSED) for route_match in matches]
     return _EntryRoutes(closed, lookalikes, match.path), problem
 
 
@@ -260,7 +264,7 @@ def _matches_of(entry: EntryRule, match: Match) -> tuple[list[Resource], list[Re
     if not meaning.is_barrier(entry):
         return _matches(match), []
     similar = _matches(match, is_loose=True)
-    if any(each.query for each in matches_of(entry)):
+    if any(route_match.query for route_match in matches_of(entry)):
         # Envoy finds a parameter by its name as sent, and a server reads `%76` as `v`.
         odd = (":path", (rf"~[^?]*\?(.*&)?[^=&]*{meaning.NEEDLESS_ESCAPE}.*",))
         paths = replace(meaning.only_paths(match), headers=(odd,))
@@ -272,9 +276,9 @@ def _testable_part(entry: EntryRule) -> Match:
     """Return the entry's match without the conditions that Envoy cannot test."""
     own, paths = entry.match, meaning.only_paths(entry.match)
     starts = tuple(
-        f"~(?i:{re.escape(literal_start(each[1:])[0])}).*" if each[:1] == "~" else each
-        for each in own.path
-        if each[:1] != "!"
+        f"~(?i:{re.escape(literal_start(pattern[1:])[0])}).*" if pattern[:1] == "~" else pattern
+        for pattern in own.path
+        if pattern[:1] != "!"
     )
     kept = ALWAYS
     # Of two values for one field, the second is narrower.
@@ -350,15 +354,19 @@ def _routes(
         # A preflight has neither the method nor the headers of the request that it announces.
         announced = ("access-control-request-method", entry.match.method or ("*",))
         preflight = Match(method=("OPTIONS",), path=entry.match.path, headers=(announced,))
-        for each in _matches(preflight):
+        for route_match in _matches(preflight):
             only_cors = {admitting.CORS: settings[admitting.CORS]}
-            yield {"match": each, "route": forwarding.NOWHERE, "typed_per_filter_config": only_cors}
+            yield {
+                "match": route_match,
+                "route": forwarding.NOWHERE,
+                "typed_per_filter_config": only_cors,
+            }
     held = {"request_body_buffer_limit": entry.body_bytes_max} if entry.body_bytes_max else {}
-    for each in matches:
+    for route_match in matches:
         if entry.https_only:
-            yield from _to_https(each, options.tls_port)
+            yield from _to_https(route_match, options.tls_port)
         for tests, fields in ways:
-            match = each | {"headers": [*each["headers"], *tests]}
+            match = route_match | {"headers": [*route_match["headers"], *tests]}
             yield {"match": match, "name": entry.id, **fields, **held}
 
 
@@ -392,16 +400,16 @@ def _matches(match: Match, *, is_loose: bool = False) -> list[Resource]:
     """Return the route matches, which must not be changed; with `is_loose`, of lookalikes too."""
     match = meaning.lookalikes(meaning.encoded(match)) if is_loose else match
     found = route_matches(meaning.in_any_spelling(match))
-    if has_huge_expression({"match": each} for each in found):
+    if has_huge_expression({"match": route_match} for route_match in found):
         raise ValueError("its patterns are too large for Envoy")
     # Envoy tests the path itself faster than a header.
-    for each in found:
-        for test in each["headers"]:
+    for route_match in found:
+        for test in route_match["headers"]:
             [(how, value)] = test.get("string_match", {"": ""}).items()
             is_plain = test["name"] == PATH_HEADER and not test.get("invert_match")
             if is_plain and how in ("exact", "prefix"):
-                each["headers"].remove(test)
-                del each["prefix"]
-                each["path" if how == "exact" else "prefix"] = value
+                route_match["headers"].remove(test)
+                del route_match["prefix"]
+                route_match["path" if how == "exact" else "prefix"] = value
                 break
     return found

@@ -44,7 +44,7 @@ def routing_fields(routes: Sequence[IndexedRoute]) -> Resource:
     """Return the field of a virtual host that holds these routes."""
 
     def action(starts: Iterable[_Start]) -> Resource:
-        listed = [routes[at].route for at in sorted({each.position for each in starts})]
+        listed = [routes[at].route for at in sorted({start.position for start in starts})]
         settings = {"@type": f"{_TYPE}config.route.v3.RouteList", "routes": listed}
         return {"action": {"name": "routes", "typed_config": settings}}
 
@@ -55,17 +55,19 @@ def routing_fields(routes: Sequence[IndexedRoute]) -> Resource:
     ]
     lists = dict(_divided("", starts))
     if "" in lists:
-        return {"routes": [each.route for each in routes]}
+        return {"routes": [route.route for route in routes]}
     # The paths of these patterns always have one of the prefixes.
     placed = {
-        each
+        start
         for prefix, listed in lists.items()
-        for each in listed
-        if each.text.startswith(prefix) and not each.ignores_case
+        for start in listed
+        if start.text.startswith(prefix) and not start.ignores_case
     }
     tree = {
         "input": {"name": "path", "typed_config": _PATH},
-        "prefix_match_map": {"map": {prefix: action(each) for prefix, each in lists.items()}},
+        "prefix_match_map": {
+            "map": {prefix: action(indexed_routes) for prefix, indexed_routes in lists.items()}
+        },
     }
     return {"matcher": {"matcher_tree": tree, "on_no_match": action({*starts} - placed)}}
 
@@ -73,17 +75,18 @@ def routing_fields(routes: Sequence[IndexedRoute]) -> Resource:
 def _divided(prefix: str, starts: list[_Start]) -> Iterator[tuple[str, list[_Start]]]:
     """Yield prefixes of which none begins with another, each with the starts that may fit it."""
     at = len(prefix)
-    shared = [each for each in starts if len(each.text) <= at]
-    longer = [each for each in starts if len(each.text) > at]
-    letters = sorted({each.text[at] for each in longer if not each.ignores_case})
+    shared = [start for start in starts if len(start.text) <= at]
+    longer = [start for start in starts if len(start.text) > at]
+    letters = sorted({start.text[at] for start in longer if not start.ignores_case})
     is_useful = len(longer) > LIST_ROUTES_MAX and len(letters) * len(shared) <= 2 * len(longer)
     if not (letters and is_useful) or at == _PREFIX_CHARS_MAX:
         yield prefix, starts
         return
     for letter in letters:
         fitting = [
-            each
-            for each in longer
-            if each.text[at] == letter or (each.ignores_case and each.text[at] == letter.swapcase())
+            start
+            for start in longer
+            if start.text[at] == letter
+            or (start.ignores_case and start.text[at] == letter.swapcase())
         ]
         yield from _divided(prefix + letter, shared + fitting)

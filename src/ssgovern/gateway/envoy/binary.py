@@ -45,7 +45,9 @@ def find_envoy(named: str | None = None) -> EnvoyBinary:
     folders = os.get_exec_path()
     if packed is not None:
         # The wheel puts a launcher there, which would run its program unchecked.
-        folders = [each for each in folders if Path(each) != Path(sysconfig.get_path("scripts"))]
+        folders = [
+            folder for folder in folders if Path(folder) != Path(sysconfig.get_path("scripts"))
+        ]
     found = shutil.which("envoy", path=os.pathsep.join(folders))
     fault = _why_too_old(found) if found else ""
     if found and not fault:

@@ -55,7 +55,7 @@ def envoy_bootstrap(
     if heap_bytes_max:
         overload = with_bounded_heap(overload, heap_bytes_max)
     runtime = {
-        f"re2.max_program_size.{each}_level": _REGEX_PROGRAM_MAX for each in ("error", "warn")
+        f"re2.max_program_size.{level}_level": _REGEX_PROGRAM_MAX for level in ("error", "warn")
     }
     runtime |= {
         "tracing.opentelemetry.flush_interval_ms": 250,

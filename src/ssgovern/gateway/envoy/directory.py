@@ -84,7 +84,11 @@ async def held_in_turn(
             # Two gateways that start at once must not choose two directories.
             with (home.path / "choice.lock").open("a") as choice:
                 if try_lock(choice.fileno()):
-                    free = [each for each in directories if not _is_locked(each.agent_lock)]
+                    free = [
+                        directory
+                        for directory in directories
+                        if not _is_locked(directory.agent_lock)
+                    ]
                     staying = [e for e in directories if e not in free and not e.leaving.exists()]
                     if free and not staying:
                         chosen = _prepared(free, directories, announce)
@@ -104,10 +108,10 @@ def _prepared(
 ) -> AgentDirectory:
     """Choose a directory, and give it the latest gateway's caches for a start without nodes."""
     # An Envoy without an agent is either adopted or ended, and one that serves comes first.
-    orphans = [each for each in free if _is_locked(each.envoy_lock)]
-    chosen = (*sorted(orphans, key=lambda each: not each.bootstrap.exists()), *free)[0]
-    used = (each for each in known if each.agent_lock.exists())
-    latest = max(used, key=lambda each: each.agent_lock.stat().st_mtime_ns)
+    orphans = [directory for directory in free if _is_locked(directory.envoy_lock)]
+    chosen = (*sorted(orphans, key=lambda orphan: not orphan.bootstrap.exists()), *free)[0]
+    used = (directory for directory in known if directory.agent_lock.exists())
+    latest = max(used, key=lambda directory: directory.agent_lock.stat().st_mtime_ns)
     if latest is not chosen:
         chosen.create()
         for cache in (*latest.path.glob("cache-*"), *latest.path.glob(latest.key_sets.name)):

@@ -178,7 +178,7 @@ class EnvoySupervisor:
                     # A client may be about to use a connection that is idle now.
                     await asyncio.sleep(2 * _POLL_S)
                     lines = (await self.admin(active)).splitlines()
-                    if all(each.endswith(": 0") or "http.admin." in each for each in lines):
+                    if all(line.endswith(": 0") or "http.admin." in line for line in lines):
                         return
         except TimeoutError:
             self._announce(f"requests are still in flight after {timeout_s:g} s; ending them")

@@ -29,10 +29,10 @@ def write_trust(directory: AgentDirectory, own: Path | None) -> str:
     defaults = ssl.get_default_verify_paths()
     folders = os.environ.get(defaults.openssl_capath_env, defaults.openssl_capath)
     for folder in filter(None, folders.split(os.pathsep)):
-        for each in Path(folder).glob(_HASHED_NAME):
+        for file in Path(folder).glob(_HASHED_NAME):
             # OpenSSL also skips a dangling link, or a file that is no certificate.
             with suppress(OSError):
-                context.load_verify_locations(each)
+                context.load_verify_locations(file)
     if not context.get_ca_certs():
         # Python on macOS, or in a bare image, finds none of the system's.
         context = httpx.create_ssl_context(trust_env=False)
@@ -54,4 +54,4 @@ def _read(path: Path) -> str:
         raise ConfigError(f"--upstream-ca {path}: {error.strerror}") from None
     except ValueError:
         raise ConfigError(f"--upstream-ca {path} holds no certificate in PEM") from None
-    return "".join(each.public_bytes(Encoding.PEM).decode() for each in found)
+    return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in found)

@@ -114,8 +114,8 @@ class ProxyTally:
         every = grown.get("http.gateway") or grown.get("http.inbound") or Responses()
         # An entry with weights is counted at each of its services.
         forwarded: dict[str, list[Responses]] = {}
-        for group, each in grown.items():
-            forwarded.setdefault(group.partition(".vcluster.")[2], []).append(each)
+        for group, responses in grown.items():
+            forwarded.setdefault(group.partition(".vcluster.")[2], []).append(responses)
         cells = every.cells.copy()
         for entry in entries if grown else ():
             for found in forwarded.get(digest(entry), ()):
@@ -141,10 +141,12 @@ class ProxyTally:
         for cluster, some in routes.items():
             host = cluster.rpartition("_")[0]
             # The calls may have been made before the service's last change.
-            known = [each[host] for each in (self._called, called) if host in each]
-            series = {k: v for each in known[::-1] for k, v in each.compiled.series.items()}
-            if mine := [(series[name], each) for name, each in some.items() if name in series]:
-                instances = [one for each in known for one in each.instances]
+            known = [table[host] for table in (self._called, called) if host in table]
+            series = {k: v for callee in known[::-1] for k, v in callee.compiled.series.items()}
+            if mine := [
+                (series[name], responses) for name, responses in some.items() if name in series
+            ]:
+                instances = [instance for callee in known for instance in callee.instances]
                 self._add_cluster(cluster, mine, hosts.get(cluster, Counter()), instances)
         for host, before in self._called.items():
             kept = called[host].compiled.series if host in called else {}
@@ -181,9 +183,9 @@ class ProxyTally:
     ) -> Iterator[CalledInstance]:
         """Yield the ejected instances, and the calls that wait for a version that ends none."""
         sent, ended = Counter[str](), Counter[str]()
-        for cluster, _, each in _routes(grown):
-            sent[cluster] += each.sent
-            ended[cluster] += each.classes.total() + each.retried
+        for cluster, _, responses in _routes(grown):
+            sent[cluster] += responses.sent
+            ended[cluster] += responses.classes.total() + responses.retried
         for request, count in abandoned.items():
             ended[request.cluster] += count
         before = {k: v for k, v in self._waiting.items() if not ended[k] and self._member_at(k, "")}
@@ -200,11 +202,11 @@ class ProxyTally:
         if called is None or (series := called.compiled.series.get(cluster)) is None:
             return None
         listed = (
-            each
-            for each in called.instances
-            if address in (each.address, instance_id(folded(each.host), each.port))
+            instance
+            for instance in called.instances
+            if address in (instance.address, instance_id(folded(instance.host), instance.port))
         )
-        members = (_Member(each.id, version_of(each)) for each in listed)
+        members = (_Member(instance.id, version_of(instance)) for instance in listed)
         return series, next(members, _Member(OTHER, series.version))
 
     def _add_cluster(
@@ -216,10 +218,10 @@ class ProxyTally:
     ) -> None:
         callee, _, lane, version, _ = routes[0][0]
         good, bad = self._attempts_at(name, routes, totals, instances, _Member(OTHER, version))
-        cells = sum((each.cells for _, each in routes), Counter[int]())
+        cells = sum((responses.cells for _, responses in routes), Counter[int]())
         versions = {_GOOD: Counter[str](), _FAILED: Counter[str]()}
         # Hosts do not tell 4xx from 2xx, so they share their cluster's classes.
-        answered = sum((each.classes for _, each in routes), Counter[int]())
+        answered = sum((responses.classes for _, responses in routes), Counter[int]())
         del answered[_FAILED]
         for status, attempts in ((_FAILED, bad), (_GOOD, good)):
             for (instance, its), count in attempts.items():
@@ -231,19 +233,19 @@ class ProxyTally:
                 for its_class, part in divided(count, classes).items():
                     answered[its_class] -= part
                     _add(self.attempts, (*at, its_class), part, cells)
-        if any(each.metadata.get("protocol", "").lower() == "grpc" for each in instances):
-            _find_grpc_failures([each for _, each in routes], bad.total())
-        for series, each in routes:
+        if any(member.metadata.get("protocol", "").lower() == "grpc" for member in instances):
+            _find_grpc_failures([responses for _, responses in routes], bad.total())
+        for series, responses in routes:
             if series.breaker:
-                self.watched[callee, series.breaker] += each.classes.total()
-            outcomes = [(status, CALLER_SIDE, count) for status, count in each.classes.items()]
-            for status, side, count in (*outcomes, (_FAILED, RETRIED_SIDE, each.retried)):
+                self.watched[callee, series.breaker] += responses.classes.total()
+            outcomes = [(status, CALLER_SIDE, count) for status, count in responses.classes.items()]
+            for status, side, count in (*outcomes, (_FAILED, RETRIED_SIDE, responses.retried)):
                 left = versions[_FAILED if status == _FAILED else _GOOD]
                 for its, part in divided(count, +left or {version: 1}).items():
                     left[its] -= part
                     route = series.route[:ROUTE_CHARS_MAX]
                     key = (self._service, callee, route, "", status, lane, its, side)
-                    _add(self.series, key, part, each.cells)
+                    _add(self.series, key, part, responses.cells)
 
     def _attempts_at(
         self,
@@ -263,12 +265,14 @@ class ProxyTally:
             more = total - before if total >= before else total
             (bad if has_failed else good)[members[address]] += more
         # Envoy forgets a removed host's counts, and a crashed instance is removed at once.
-        made = sum(each.classes.total() + each.retried for _, each in routes)
+        made = sum(responses.classes.total() + responses.retried for _, responses in routes)
         missing = made - good.total() - bad.total() - last.ahead
         if missing > 0:
-            failures = sum(each.classes[_FAILED] + each.retried for _, each in routes)
+            failures = sum(
+                responses.classes[_FAILED] + responses.retried for _, responses in routes
+            )
             failed = min(missing, max(0, failures - bad.total()))
-            gone = {each: 1 for at, each in last.members.items() if at not in members}
+            gone = {member: 1 for at, member in last.members.items() if at not in members}
             bad.update(divided(failed, gone or {unknown: 1}))
             good.update(divided(missing - failed, gone or {unknown: 1}))
         self._clusters[name] = _Cluster(totals, members, min(max(0, -missing), made))
@@ -277,8 +281,10 @@ class ProxyTally:
 
 def _find_grpc_failures(routes: Sequence[Responses], failed_attempts: int) -> None:
     """Correct the routes' classes: a failed gRPC call has the status 200, but fails at its host."""
-    good = {index: each.classes[_GOOD] for index, each in enumerate(routes)}
-    hidden = failed_attempts - sum(each.classes[_FAILED] + each.retried for each in routes)
+    good = {index: responses.classes[_GOOD] for index, responses in enumerate(routes)}
+    hidden = failed_attempts - sum(
+        responses.classes[_FAILED] + responses.retried for responses in routes
+    )
     for index, count in divided(min(max(0, hidden), sum(good.values())), good).items():
         routes[index].classes.update({_GOOD: -count, _FAILED: count})
 

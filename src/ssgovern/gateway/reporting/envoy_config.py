@@ -82,12 +82,12 @@ def counted_by_entry(
 ) -> dict[str, CompiledService]:
     """Return the services with a virtual cluster, named by its id's digest, for each entry."""
     clusters: dict[str, list[Resource]] = {}
-    for each in entries:
-        test = {"name": ENTRY_HEADER, "string_match": {"exact": quote(each.id, "#")}}
-        counted = {"name": digest(each.id), "headers": [test]}
-        for branch in each.branches:
+    for entry in entries:
+        test = {"name": ENTRY_HEADER, "string_match": {"exact": quote(entry.id, "#")}}
+        counted = {"name": digest(entry.id), "headers": [test]}
+        for branch in entry.branches:
             clusters.setdefault(branch.forward, []).append(counted)
     return {
-        name: replace(each, host={**each.host, "virtual_clusters": clusters.get(name, [])})
-        for name, each in callees.items()
+        name: replace(callee, host={**callee.host, "virtual_clusters": clusters.get(name, [])})
+        for name, callee in callees.items()
     }

@@ -92,10 +92,10 @@ class EnvoyCounts(CallCounts):
             abandoned, self._abandoned = self._abandoned, Counter()
         steering, tally = self._steering, self._tally
         called = {
-            each.host["name"]: Called(each, steering.instances_of(name))
-            for name, each in steering.callees.copy().items()
+            callee.host["name"]: Called(callee, steering.instances_of(name))
+            for name, callee in steering.callees.copy().items()
         }
-        entries = dict.fromkeys(each.id for each in steering.rules.entries)
+        entries = dict.fromkeys(entry.id for entry in steering.rules.entries)
         tally.add_received(grown, entries)
         tally.add_sent(routes_by_cluster(grown), statistics.read_hosts(hosts), called)
         tally.add_abandoned(abandoned, entries)
@@ -195,7 +195,9 @@ class ProxyReporter:
 
         async def export_logs(body: bytes, _: object) -> bytes:
             for resource in ExportLogsServiceRequest.FromString(body).resource_logs:
-                for line in (each for scope in resource.scope_logs for each in scope.log_records):
+                for line in (
+                    record for scope in resource.scope_logs for record in scope.log_records
+                ):
                     if request := statistics.read_abandoned(line.body.string_value):
                         self._counts.add_abandoned(request)
             return b""
@@ -220,7 +222,7 @@ class ProxyReporter:
         if (sink := self._counts.span_sink) is None:
             return
         callees = self._steering.callees.values()
-        clusters = {k: v for each in callees for k, v in each.series.items()}
+        clusters = {k: v for callee in callees for k, v in callee.series.items()}
         for resource in request.resource_spans:
-            for span in (each for scope in resource.scope_spans for each in scope.spans):
+            for span in (sent_span for scope in resource.scope_spans for sent_span in scope.spans):
                 sink(call_span(span, self._context.key.service, clusters))

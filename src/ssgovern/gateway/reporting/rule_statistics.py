@@ -45,20 +45,22 @@ class RuleStatistics:
         """Return the calls since the last text. `rules` is `RuleCompiler.counted`."""
         last, self._totals = self._totals, {}
         found, stopped = Counter[Decided](), Counter[Decided]()
-        for each in _STATISTIC.finditer(text):
-            key, total = each[0].rpartition(":")[0], int(each["total"])
+        for match in _STATISTIC.finditer(text):
+            key, total = match[0].rpartition(":")[0], int(match["total"])
             self._totals[key], before = total, last.get(key, 0)
             more = total - before if total >= before else total
-            name = each["local"] or each["shared"] or ""
-            if each["name"] == "rq_blocked":
+            name = match["local"] or match["shared"] or ""
+            if match["name"] == "rq_blocked":
                 self._blocked += more
             if (known := rules.get(name.removesuffix(ARRIVING))) is None:
                 continue
             callee, rule = known
             if not (isinstance(rule, LimitRule) and rule.concurrency):
-                for outcome, sign in _meanings(rule, each["name"], is_shared=bool(each["shared"])):
+                for outcome, sign in _meanings(
+                    rule, match["name"], is_shared=bool(match["shared"])
+                ):
                     found[Decided(callee, rule.id, outcome)] += sign * more
-            elif each["name"] == "enabled":
+            elif match["name"] == "enabled":
                 is_before = name.endswith(ARRIVING)
                 stopped[Decided(callee, rule.id, "refused")] += more if is_before else -more
                 found[Decided(callee, rule.id, "passed")] += 0 if is_before else more

@@ -20,7 +20,7 @@ _ERRORS = {"UF": "connect", "UH": "connect", "UC": "reset", "UR": "reset", "UT":
 
 def call_span(span: Span, service: str, clusters: Mapping[str, Series]) -> CallSpan:
     """Return a span of a proxy of `service`. A request that it did not pass on is one received."""
-    tags = {each.key: each.value.string_value for each in span.attributes}
+    tags = {attribute.key: attribute.value.string_value for attribute in span.attributes}
     host, _, path = tags.get("http.url", "").partition("://")[2].partition("?")[0].partition("/")
     cluster, status = tags.get("upstream_cluster", ""), tags.get("http.status_code", "")
     route = unquote(tags.get(ENTRY_HEADER, "")) or template_of(f"/{path}")
@@ -45,7 +45,7 @@ def call_span(span: Span, service: str, clusters: Mapping[str, Series]) -> CallS
         version=called.version,
         address=tags.get("upstream_address" if side == CALLER_SIDE else "peer.address", ""),
         status=int(status) if status.isdecimal() else 0,
-        error=next((_ERRORS[each] for each in flags if each in _ERRORS), ""),
+        error=next((_ERRORS[flag] for flag in flags if flag in _ERRORS), ""),
         rule="",
         attempts=1,
         started_s=span.start_time_unix_nano / 1e9,

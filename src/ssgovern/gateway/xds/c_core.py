@@ -24,7 +24,7 @@ def is_agent(user_agent: str) -> bool:
 def with_padded_timeouts(encoded: bytes) -> bytes:
     """Return an encoded route table in which every time-out is longer."""
     table = message_class(ResourceKind.ROUTES).FromString(encoded)
-    for route in (each for host in table.virtual_hosts for each in host.routes):
+    for route in (host_route for host in table.virtual_hosts for host_route in host.routes):
         if route.route.HasField("max_stream_duration"):
             route.route.max_stream_duration.max_stream_duration.seconds += _PADDING_S
     return bytes(table.SerializeToString(deterministic=True))

@@ -61,12 +61,14 @@ class TableEncoder:
     def encode(self, table: Json) -> bytes:
         """Encode a table, which must not be changed afterwards. Raises as `encode_message`."""
         # An entry without hosts has its routes in every host.
-        known = {text: one for each in self._hosts.values() for text, one in each.routes.items()}
-        hosts = [self._encode_host(each, known) for each in table.get("virtual_hosts", ())]
-        self._hosts = {each.fields["name"]: each for each in hosts}
+        known = {
+            text: route for host in self._hosts.values() for text, route in host.routes.items()
+        }
+        hosts = [self._encode_host(host, known) for host in table.get("virtual_hosts", ())]
+        self._hosts = {host.fields["name"]: host for host in hosts}
         # Concatenated messages merge, and repeated fields are appended.
         rest = encode_message(ResourceKind.ROUTES, {**table, "virtual_hosts": []})
-        return b"".join([rest, *(each.value for each in hosts)])
+        return b"".join([rest, *(host.value for host in hosts)])
 
     def _encode_host(self, host: Json, known: dict[str, bytes]) -> _EncodedHost:
         before = self._hosts.get(host["name"])
@@ -94,8 +96,8 @@ class TableEncoder:
             tree = matcher["matcher_tree"]
             rest["matcher"] = {"matcher_tree": {"input": tree["input"]}}
             set_action(message.matcher.on_no_match, matcher["on_no_match"])
-            for prefix, each in tree["prefix_match_map"]["map"].items():
-                set_action(message.matcher.matcher_tree.prefix_match_map.map[prefix], each)
+            for prefix, on_match in tree["prefix_match_map"]["map"].items():
+                set_action(message.matcher.matcher_tree.prefix_match_map.map[prefix], on_match)
         message.MergeFromString(encode_message(_HOST, rest))
         add_routes(message, host.get("routes", ()))
         return _EncodedHost(host, table.SerializeToString(deterministic=True), routes)
@@ -114,12 +116,12 @@ def _wrapped(value: Any) -> Any:
     if isinstance(value, str | int | float):
         return value
     if isinstance(value, list | tuple):
-        return [_wrapped(each) for each in value]
+        return [_wrapped(element) for element in value]
     if not isinstance(value, Mapping):
         return value
     if "@type" not in value or _is_shipped(value["@type"]):
-        return {key: _wrapped(each) for key, each in value.items()}
-    fields = {key: each for key, each in value.items() if key != "@type"}
+        return {key: _wrapped(element) for key, element in value.items()}
+    fields = {key: element for key, element in value.items() if key != "@type"}
     return {
         "@type": f"{TYPE_PREFIX}xds.type.v3.TypedStruct",
         "type_url": value["@type"],

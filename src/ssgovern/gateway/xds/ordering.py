@@ -73,7 +73,11 @@ class PushOrder:
         self._nonces = 0
 
     def __repr__(self) -> str:
-        busy = [kind.name for kind, each in self._subscriptions.items() if each.due or each.nonce]
+        busy = [
+            kind.name
+            for kind, subscription in self._subscriptions.items()
+            if subscription.due or subscription.nonce
+        ]
         return f"<PushOrder busy={busy} leaving={len(self._leaving)}>"
 
     @property
@@ -81,7 +85,8 @@ class PushOrder:
         """Whether the client has answered for every change, apart from removals of clusters."""
         asked = self._subscriptions
         return all(kind in asked for kind in self._needed) and not any(
-            each.due or each.suspects or each.unanswered for each in asked.values()
+            subscription.due or subscription.suspects or subscription.unanswered
+            for subscription in asked.values()
         )
 
     @property
@@ -95,8 +100,8 @@ class PushOrder:
         """Return the resources whose newest version the client has rejected, with its reasons."""
         return {
             ResourceKey(kind, name): reason
-            for kind, each in self._subscriptions.items()
-            for name, reason in each.rejected.items()
+            for kind, subscription in self._subscriptions.items()
+            for name, reason in subscription.rejected.items()
         }
 
     def inherit(self, clusters: Mapping[str, EncodedResource]) -> None:
@@ -171,7 +176,7 @@ class PushOrder:
         if is_clear and (asked := self._subscriptions.get(ResourceKind.ENDPOINTS)) is not None:
             pushes.append(self._maybe_push(ResourceKind.ENDPOINTS, asked, may_empty=True))
         pushes.append(self._maybe_remove(now_s))
-        return [each for each in pushes if each is not None]
+        return [push for push in pushes if push is not None]
 
     def _maybe_push(
         self, kind: ResourceKind, asked: _Subscription, *, may_empty: bool
@@ -201,7 +206,9 @@ class PushOrder:
             # Envoy uses a changed cluster only after it has received the endpoints again.
             self.on_changed(ResourceKey(ResourceKind.ENDPOINTS, name) for name in names)
         if asked.wanted is not None:
-            resources = {name: each for name, each in resources.items() if name in asked.wanted}
+            resources = {
+                name: resource for name, resource in resources.items() if name in asked.wanted
+            }
         if kind is ResourceKind.CLUSTER:
             self.clusters = resources
             self._leaving = {

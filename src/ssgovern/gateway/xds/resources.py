@@ -51,7 +51,9 @@ def keyed(
         ResourceKind, (clusters, endpoints, secrets, filters, listeners, routes), strict=True
     )
     return {
-        ResourceKey(kind, each["cluster_name" if kind is ResourceKind.ENDPOINTS else "name"]): each
+        ResourceKey(
+            kind, resource["cluster_name" if kind is ResourceKind.ENDPOINTS else "name"]
+        ): resource
         for kind, resources in given
-        for each in resources
+        for resource in resources
     }

@@ -99,7 +99,7 @@ class AdsServer:
 
         The server keeps the dicts to compare them later, so the caller must not change them.
         """
-        changed = [key for key, each in changes.items() if self._given.get(key) != each]
+        changed = [key for key, change in changes.items() if self._given.get(key) != change]
         for key in changed:
             self._store(key, changes[key])
         self.generation += 1
@@ -118,7 +118,7 @@ class AdsServer:
             return
         self._given[key] = resource
         is_empty = key.kind is ResourceKind.ENDPOINTS and not any(
-            each.get("lb_endpoints") for each in resource.get("endpoints", ())
+            endpoint.get("lb_endpoints") for endpoint in resource.get("endpoints", ())
         )
         try:
             encoded = EncodedResource(self._encode(key, resource), is_empty)
@@ -136,7 +136,7 @@ class AdsServer:
     def confirmed(self) -> int:
         """The newest generation that every client has applied or rejected."""
         absent = 0 if self._is_envoy else self.generation
-        return min((each.confirmed for each in self._streams), default=absent)
+        return min((stream.confirmed for stream in self._streams), default=absent)
 
     async def wait_confirmed(self) -> None:
         """Wait until every client has answered for the present generation, or else the first."""
@@ -220,7 +220,7 @@ class AdsServer:
         # On a full disk, only a later adoption loses its protection; the push must go out.
         with suppress(OSError):
             staged.write_text(
-                json.dumps({name: each.value.hex() for name, each in clusters.items()})
+                json.dumps({name: resource.value.hex() for name, resource in clusters.items()})
             )
             staged.replace(self._record)
 
@@ -229,7 +229,7 @@ class AdsServer:
             recorded = json.loads(self._record.read_text())
         except FileNotFoundError:
             return {}
-        return {name: EncodedResource(bytes.fromhex(each)) for name, each in recorded.items()}
+        return {name: EncodedResource(bytes.fromhex(encoded)) for name, encoded in recorded.items()}
 
 
 def _reason(message: str) -> str:
@@ -239,10 +239,10 @@ def _reason(message: str) -> str:
 
 def _response(push: XdsPush, *, is_c_core: bool) -> bytes:
     url = TYPE_PREFIX + push.kind
-    values = [each.value for each in push.resources.values()]
+    values = [resource.value for resource in push.resources.values()]
     if is_c_core and push.kind is ResourceKind.ROUTES:
         values = [*map(c_core.with_padded_timeouts, values)]
-    resources = [{"type_url": url, "value": each} for each in values]
+    resources = [{"type_url": url, "value": value} for value in values]
     response = message_class(_RESPONSE)(
         type_url=url, version_info=push.nonce, nonce=push.nonce, resources=resources
     )

@@ -110,8 +110,8 @@ class AgentRoutes:
         found = await directory.awaited(partial(find, node, some_id))
         if found is not None:
             return found
-        others = (find(each, some_id) for each in directory.agents())
-        candidates = [each for each in others if each is not None and each.is_of_consul]
+        others = (find(agent, some_id) for agent in directory.agents())
+        candidates = [entry for entry in others if entry is not None and entry.is_of_consul]
         # A repeated deregistration must not remove another host's service of the same ID.
         if len(candidates) == 1 and not directory.has_had(node, some_id):
             return candidates[0]
@@ -231,18 +231,18 @@ class AgentRoutes:
         self._check_host(call, entry, _unknown_check(check_id))
         call.request.application = entry.service
         holders = self._registrations.holders_of(call.caller, entry, check_id)
-        kinds = [each.kind for each in entry.instance.checks if each.id == check_id]
+        kinds = [check.kind for check in entry.instance.checks if check.id == check_id]
         if kinds != [model_pb2.CHECK_KIND_TTL]:
             raise rejected(500, f'CheckID "{check_id}" does not have associated TTL')
         state = definitions.STATES[status]
-        for each in holders:
-            key, instance_id = self._reads.key_of(each), each.instance.id
+        for holder in holders:
+            key, instance_id = self._reads.key_of(holder), holder.instance.id
             try:
                 await self._writer.report_check(
                     call.caller, key, instance_id, check_id, state, output
                 )
             except NotFoundError:
-                if each is entry:
+                if holder is entry:
                     raise _unknown_check(check_id) from None
         return Response()
 
@@ -257,21 +257,25 @@ class AgentRoutes:
         self._context.access.check_somewhere(call.caller.principal, "read")
         await self._directory.current()
         entries = self._directory.on_node(self._node(call))
-        return self._reads.readable(call, (each for each in entries if each.is_of_consul))
+        return self._reads.readable(call, (entry for entry in entries if entry.is_of_consul))
 
     async def _services(self, call: ConsulCall) -> Response:
         fits = call.filter(SAMPLE.of_agent)
-        found = (each.of_agent for each in await self._listed(call))
-        return json_response({each["ID"]: _shown(each) for each in found if not fits or fits(each)})
+        found = (entry.of_agent for entry in await self._listed(call))
+        return json_response(
+            {service["ID"]: _shown(service) for service in found if not fits or fits(service)}
+        )
 
     async def _checks(self, call: ConsulCall) -> Response:
         fits = call.filter(SAMPLE.checks[0])
         entries = await self._listed(call)
         if (record := self._directory.records.get(self._node(call).lower())) is not None:
             entries += self._reads.readable(call, [record])
-        found = [each for each in node_checks_of(entries) if each["CheckID"] != NODE_CHECK]
-        found += (check for each in entries for check in each.checks)
-        return json_response({each["CheckID"]: each for each in found if not fits or fits(each)})
+        found = [check for check in node_checks_of(entries) if check["CheckID"] != NODE_CHECK]
+        found += (check for entry in entries for check in entry.checks)
+        return json_response(
+            {check["CheckID"]: check for check in found if not fits or fits(check)}
+        )
 
     async def _readable(self, call: ConsulCall, missing: str) -> ConsulEntry:
         """Return the service whose ID is in the path, if the caller may read it."""
@@ -296,7 +300,7 @@ class AgentRoutes:
 
     async def _health_by_name(self, call: ConsulCall) -> Response:
         found = [
-            each for each in await self._listed(call) if each.name == call.request.path["name"]
+            entry for entry in await self._listed(call) if entry.name == call.request.path["name"]
         ]
         return _health(call, found, list(map(_health_of, found)))
 
@@ -322,7 +326,7 @@ class AgentRoutes:
             wanted = definitions.read_service(service, service.get("service", str), node)
             wanted.copy_node(described)
             for check in [
-                each for each in checks if each.get("serviceid", str) == wanted.extras.id
+                fields for fields in checks if fields.get("serviceid", str) == wanted.extras.id
             ]:
                 wanted.add_catalog_check(check, is_probed=is_probed)
                 checks.remove(check)
@@ -330,7 +334,7 @@ class AgentRoutes:
         may_store = access.allows(caller.principal, "register", self._reads.records_key)
         if not is_known and (may_store or not (wanted or checks)):
             await registrations.put_node(caller, described)
-        for check in (each for each in checks if not each.get("serviceid", str)):
+        for check in (fields for fields in checks if not fields.get("serviceid", str)):
             check_id = check.get("checkid", str) or check.get("name", str)
             add = partial(Definition.add_catalog_check, sent=check, is_probed=is_probed)
             await registrations.add_node_check(caller, node, check_id, add)
@@ -376,7 +380,11 @@ class AgentRoutes:
         def services() -> list[ConsulEntry] | None:
             if service_id:
                 return directory.named(node, service_id) or None
-            found = [each for each in directory.on_node(node) if each.is_of_consul]
+            found = [
+                consul_entry
+                for consul_entry in directory.on_node(node)
+                if consul_entry.is_of_consul
+            ]
             record = directory.records.get(node.lower())
             return (found if record is None else [*found, record]) or None
 
@@ -407,7 +415,7 @@ def _shown(service: Json) -> Json:
 
 
 def _health_of(entry: ConsulEntry) -> Json:
-    node_checks = (each for each in entry.node_checks if each["CheckID"] != NODE_CHECK)
+    node_checks = (check for check in entry.node_checks if check["CheckID"] != NODE_CHECK)
     return {
         "AggregatedStatus": "maintenance" if entry.instance.out_of_service else entry.status,
         "Service": _shown(entry.of_agent),
@@ -416,7 +424,9 @@ def _health_of(entry: ConsulEntry) -> Json:
 
 
 def _health(call: ConsulCall, entries: list[ConsulEntry], body: object) -> Response:
-    status = worst_status(check for each in entries for check in (*each.node_checks, *each.checks))
+    status = worst_status(
+        check for entry in entries for check in (*entry.node_checks, *entry.checks)
+    )
     code = _HEALTH_STATUSES[status] if entries else 404
     request = call.request
     if request.query.get("format") == "text" or "text/plain" in request.headers.get("accept", ""):

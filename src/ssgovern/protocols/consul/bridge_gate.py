@@ -32,4 +32,6 @@ def gate_record(origin: str, moved: Iterable[str]) -> model_pb2.Instance:
 
 def is_moved(key: str, metadata: Mapping[str, str]) -> bool:
     """Whether a bridge's record allows a lock on a key."""
-    return any(fnmatchcase(key, each) for name, each in metadata.items() if name.startswith(_MOVED))
+    return any(
+        fnmatchcase(key, value) for name, value in metadata.items() if name.startswith(_MOVED)
+    )

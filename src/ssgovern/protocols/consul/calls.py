@@ -89,22 +89,22 @@ class ConsulCall(NamedTuple):
 
     def every(self, name: str) -> list[str]:
         """Return the values of a repeatable parameter, without empty ones."""
-        return [value for each, value in self.request.pairs if each == name and value]
+        return [value for key, value in self.request.pairs if key == name and value]
 
     def filter(self, sample: Mapping[str, object]) -> Predicate | None:
         """Compile the request's `filter` parameters into a predicate; return None if it has none.
 
         `sample` is an example of the documents that will be filtered.
         """
-        texts = [each for each in self.every("filter") if each.strip()]
+        texts = [expression for expression in self.every("filter") if expression.strip()]
         if not texts:
             return None
-        whole = texts[0] if len(texts) == 1 else " and ".join(f"({each})" for each in texts)
+        whole = texts[0] if len(texts) == 1 else " and ".join(f"({text})" for text in texts)
         return compile_filter(whole, sample)
 
     def node_filter(self) -> Callable[[Mapping[str, Any]], bool] | None:
         """Return a predicate for nodes from the `node-meta` parameters, or None without any."""
-        wanted = [each.partition(":")[::2] for each in self.every("node-meta")]
+        wanted = [pair.partition(":")[::2] for pair in self.every("node-meta")]
         if not wanted:
             return None
         return lambda node: all(node["Meta"].get(name) == value for name, value in wanted)
@@ -114,7 +114,7 @@ class ConsulCall(NamedTuple):
 
         The key does not cover the caller's rights.
         """
-        pairs = (each for each in self.request.pairs if each[0] not in _NOT_OF_THE_QUERY)
+        pairs = (pair for pair in self.request.pairs if pair[0] not in _NOT_OF_THE_QUERY)
         return (self.request.raw_path, *pairs)
 
 
@@ -208,7 +208,11 @@ class EqualQueries:
         """Send a new response to the queries that wait under `kind`, and return the response."""
         if equals := self._waiting.pop(kind, None):
             index = int(response.headers[_INDEX])
-            requests = (each.permitted() for each in (query, *equals) if each.index < index)
+            requests = (
+                blocking_query.permitted()
+                for blocking_query in (query, *equals)
+                if blocking_query.index < index
+            )
             answer_together(filter(None, requests), response)
         return response
 

@@ -53,8 +53,10 @@ class CatalogRoutes:
         only_passing = call.flag("passing")
 
         def render(entries: Iterable[ConsulEntry]) -> bytes:
-            found = (each for each in select(entries) if not only_passing or each.status == PASSING)
-            return b"[%b]" % b",".join(each.of_health_encoded for each in found)
+            found = (
+                entry for entry in select(entries) if not only_passing or entry.status == PASSING
+            )
+            return b"[%b]" % b",".join(entry.of_health_encoded for entry in found)
 
         response = await self._reads.one(call, render)
         # Monitoring tools and proxies also ask for all instances, but they read the checks.
@@ -67,7 +69,7 @@ class CatalogRoutes:
     async def _service(self, call: ConsulCall) -> Response:
         select = _selection(call, _CATALOG, ConsulEntry.of_catalog)
         return await self._reads.one(
-            call, lambda entries: json_bytes([each.of_catalog() for each in select(entries)])
+            call, lambda entries: json_bytes([entry.of_catalog() for entry in select(entries)])
         )
 
     async def _services(self, call: ConsulCall) -> Response:
@@ -75,9 +77,9 @@ class CatalogRoutes:
 
         def render(entries: Iterable[ConsulEntry]) -> bytes:
             tags: dict[str, set[str]] = {}
-            for each in select(entries):
-                tags.setdefault(each.name, set()).update(each.tags)
-            return json_bytes({name: sorted(each) for name, each in tags.items()})
+            for entry in select(entries):
+                tags.setdefault(entry.name, set()).update(entry.tags)
+            return json_bytes({name: sorted(service_tags) for name, service_tags in tags.items()})
 
         return await self._reads.all(call, render, on_registration=True)
 
@@ -85,13 +87,13 @@ class CatalogRoutes:
         select = _selection(call, SAMPLE.node, lambda entry: entry.node)
 
         def render(entries: Iterable[ConsulEntry]) -> bytes:
-            by_node = {each.extras.node.lower(): each for each in select(entries)}
+            by_node = {entry.extras.node.lower(): entry for entry in select(entries)}
             return json_bytes([by_node[name].node for name in sorted(by_node)])
 
         return await self._reads.all(call, render, with_records=True)
 
     async def _node(self, call: ConsulCall) -> Response:
-        return await self._of_node(call, lambda found: {each["ID"]: each for each in found})
+        return await self._of_node(call, lambda found: {node["ID"]: node for node in found})
 
     async def _node_services(self, call: ConsulCall) -> Response:
         return await self._of_node(call, list)
@@ -103,7 +105,7 @@ class CatalogRoutes:
 
         def render(entries: Iterable[ConsulEntry]) -> bytes:
             found = list(entries)
-            services = collect(each.of_node() for each in select(found) if not each.is_node)
+            services = collect(entry.of_node() for entry in select(found) if not entry.is_node)
             return json_bytes({"Node": found[-1].node, "Services": services} if found else None)
 
         return await self._reads.all(
@@ -130,11 +132,11 @@ def _selection(
     """Return the function that applies `tag`, `node-meta` and `filter`."""
     tags, fits_node, fits = call.every("tag"), call.node_filter(), call.filter(sample)
     return lambda entries: (
-        each
-        for each in entries
-        if (not tags or each.has_tags(tags))
-        and (fits_node is None or fits_node(each.node))
-        and (fits is None or fits(document_of(each)))
+        entry
+        for entry in entries
+        if (not tags or entry.has_tags(tags))
+        and (fits_node is None or fits_node(entry.node))
+        and (fits is None or fits(document_of(entry)))
     )
 
 
@@ -144,12 +146,12 @@ def _checks(
     fits_node, fits = call.node_filter(), call.filter(_CHECK)
 
     def render(entries: Iterable[ConsulEntry]) -> bytes:
-        found = [each for each in entries if fits_node is None or fits_node(each.node)]
+        found = [entry for entry in entries if fits_node is None or fits_node(entry.node)]
         checks = [
             *(node_checks_of(found) if with_nodes else ()),
-            *(check for each in found for check in each.checks),
+            *(check for entry in found for check in entry.checks),
         ]
-        in_state = (each for each in checks if state in ("any", each["Status"]))
-        return json_bytes([each for each in in_state if fits is None or fits(each)])
+        in_state = (check for check in checks if state in ("any", check["Status"]))
+        return json_bytes([check for check in in_state if fits is None or fits(check)])
 
     return render

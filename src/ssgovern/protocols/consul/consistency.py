@@ -32,7 +32,9 @@ async def catch_up(backend: Backend, followed: CachedServices) -> None:
             for summary in listed:
                 while followed.copy_of(summary.key).revision < summary.revision:
                     await followed.changed()
-            unlisted = {copy.key for copy in followed.copies()} - {each.key for each in listed}
+            unlisted = {copy.key for copy in followed.copies()} - {
+                service.key for service in listed
+            }
             for key in sorted(unlisted):
                 await _catch_up_service(backend, followed, key)
     except TimeoutError:

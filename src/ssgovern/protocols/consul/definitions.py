@@ -146,7 +146,7 @@ class ConsulExtras:
                 sent.number("warning", _NUMBER_MAX),
                 sent.get("tagoverride", bool),
                 _tagged_addresses(sent),
-                {name: _notes(each) for name, each in sent.get("checks", dict).items()},
+                {name: _notes(check) for name, check in sent.get("checks", dict).items()},
                 sent.texts("privatechecks"),
                 sent.texts("nodechecks"),
                 sent.pairs("nodetaggedaddresses"),
@@ -173,10 +173,12 @@ def _port_in(sent: BodyFields, name: str) -> int:
 
 
 def _tagged_addresses(sent: BodyFields) -> dict[str, dict[str, object]]:
-    found = ((name, BodyFields(each)) for name, each in sent.get("taggedaddresses", dict).items())
+    found = (
+        (name, BodyFields(address)) for name, address in sent.get("taggedaddresses", dict).items()
+    )
     return {
-        name: {"Address": each.get("address", str), "Port": each.number("port", _NUMBER_MAX)}
-        for name, each in found
+        name: {"Address": fields.get("address", str), "Port": fields.number("port", _NUMBER_MAX)}
+        for name, fields in found
     }
 
 
@@ -235,7 +237,7 @@ class Definition(NamedTuple):
     def remove_check(self, check_id: str) -> None:
         """Remove a check, if it exists."""
         checks = self.instance.checks
-        for at in [at for at, each in enumerate(checks) if each.id == check_id]:
+        for at in [at for at, check in enumerate(checks) if check.id == check_id]:
             del checks[at]
         self.extras.checks.pop(check_id, None)
         for ids in (self.extras.private_checks, self.extras.node_checks):
@@ -247,12 +249,12 @@ class Definition(NamedTuple):
     ) -> None:
         """Copy a check from a node's record, unless the service has its own with that id."""
         is_taken = check_id in self.extras.checks or any(
-            each.id == check_id for each in self.instance.checks
+            check.id == check_id for check in self.instance.checks
         )
         if is_taken and check_id not in self.extras.node_checks:
             return
         self.remove_check(check_id)
-        self.instance.checks.extend(each for each in node.checks if each.id == check_id)
+        self.instance.checks.extend(check for check in node.checks if check.id == check_id)
         self.extras.checks[check_id] = extras.checks.get(check_id, CheckNotes())
         self.extras.node_checks.append(check_id)
 
@@ -270,11 +272,13 @@ class Definition(NamedTuple):
         Checks with headers or a body are not copied; see `ConsulExtras.private_checks`. Neither are
         the node's checks, which come from its record.
         """
-        own = {each.id for each in self.instance.checks} | self.extras.checks.keys()
+        own = {check.id for check in self.instance.checks} | self.extras.checks.keys()
         own.update(old_extras.private_checks, old_extras.node_checks)
-        kept = [each for each in old.checks if each.id not in own]
+        kept = [check for check in old.checks if check.id not in own]
         self.instance.checks.extend(kept)
-        self.extras.checks.update(each for each in old_extras.checks.items() if each[0] not in own)
+        self.extras.checks.update(
+            entry for entry in old_extras.checks.items() if entry[0] not in own
+        )
         if kept and not self.instance.remove_after_ms:
             self.instance.remove_after_ms = old.remove_after_ms
 
@@ -282,7 +286,7 @@ class Definition(NamedTuple):
         """Return the finished instance, with the Consul-only fields encoded into it."""
         instance = self.instance
         instance.foreign.document = self.extras.encode()
-        is_down = any(each.status == CRITICAL for each in self.extras.checks.values())
+        is_down = any(notes.status == CRITICAL for notes in self.extras.checks.values())
         instance.status = model_pb2.STATUS_DOWN if is_down else model_pb2.STATUS_UP
         return instance
 
@@ -308,8 +312,8 @@ def read_agent_service(body: bytes, node: AgentNode) -> Definition:
 def checks_in(sent: BodyFields, known: frozenset[str] | None) -> Iterable[BodyFields]:
     """Return the checks in `Check` and `Checks`, without empty ones."""
     listed = (sent.values.get("check"), *sent.get("checks", list))
-    found = (BodyFields(each, known) for each in listed if each is not None)
-    return (each for each in found if any(each.values.values()))
+    found = (BodyFields(definition, known) for definition in listed if definition is not None)
+    return (fields for fields in found if any(fields.values.values()))
 
 
 def read_service(sent: BodyFields, name: str, node: AgentNode) -> Definition:
@@ -367,7 +371,7 @@ def new_record(node: AgentNode) -> Definition:
 
 def split_tags(joined: str) -> list[str]:
     """Return the tags in the metadata value."""
-    return [each for each in joined.split(",") if each]
+    return [part for part in joined.split(",") if part]
 
 
 def _reject_mesh(sent: BodyFields) -> None:

@@ -128,7 +128,7 @@ class NodeDirectory:
 
     def with_instance_id(self, instance_id: str) -> list[ConsulEntry]:
         """Return the entries with this ss-govern instance id, whichever Consul node they are on."""
-        return [each for name, each in self._entries.items() if name[1] == instance_id]
+        return [entry for name, entry in self._entries.items() if name[1] == instance_id]
 
     def spellings(self, service: str) -> list[str]:
         """Return this service name and the known names that differ from it only in case."""
@@ -149,7 +149,7 @@ class NodeDirectory:
     def on_node(self, node: str) -> Iterator[ConsulEntry]:
         """Yield a node's entries, in the order of their IDs."""
         by_id = self._nodes.get(node.lower(), {})
-        return (each for name in sorted(by_id) for _, each in sorted(by_id[name].items()))
+        return (entry for name in sorted(by_id) for _, entry in sorted(by_id[name].items()))
 
     def named(self, node: str, service_id: str) -> list[ConsulEntry]:
         """Return a node's entries with this service ID, whichever protocol registered them."""
@@ -157,7 +157,7 @@ class NodeDirectory:
 
     def registered(self, node: str, service_id: str) -> ConsulEntry | None:
         """Return the entry that a Consul client registered under this ID."""
-        return next((each for each in self.named(node, service_id) if each.is_of_consul), None)
+        return next((entry for entry in self.named(node, service_id) if entry.is_of_consul), None)
 
     def with_check(self, node: str, check_id: str) -> ConsulEntry | None:
         """Return the node's record if it has the check, else its service that has, or None."""
@@ -167,7 +167,14 @@ class NodeDirectory:
         for entry in (self.records.get(node.lower()), likely):
             if entry is not None and check_id in entry.check_ids:
                 return entry
-        return next((each for each in self.on_node(node) if check_id in each.check_ids), None)
+        return next(
+            (
+                consul_entry
+                for consul_entry in self.on_node(node)
+                if check_id in consul_entry.check_ids
+            ),
+            None,
+        )
 
     def _on_change(
         self, key: ServiceKey, upserted: list[model_pb2.Instance], removed: list[model_pb2.Instance]

@@ -19,7 +19,11 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     """Name the services with an instance that has no check, and the sessions without a TTL."""
     for registry in visit.served_by("consul"):
         services = await registry.services(group=DEFAULT_GROUP)
-        names = [each.service for each in services if await _is_unchecked(registry, each.service)]
+        names = [
+            service.service
+            for service in services
+            if await _is_unchecked(registry, service.service)
+        ]
         if names:
             yield Finding(
                 "consul-unchecked",
@@ -52,7 +56,7 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
 async def _is_unchecked(registry: Registry, service: str) -> bool:
     key = ServiceKey(registry.namespace, DEFAULT_GROUP, service)
     return any(
-        each.persistent and not each.checks and each.metadata.get(UNCHECKED) != "true"
-        for each in await stored_instances(registry, key)
-        if each.foreign.protocol == "consul"
+        instance.persistent and not instance.checks and instance.metadata.get(UNCHECKED) != "true"
+        for instance in await stored_instances(registry, key)
+        if instance.foreign.protocol == "consul"
     )

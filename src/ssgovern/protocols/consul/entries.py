@@ -57,8 +57,8 @@ _NO_PROXY = {"Mode": "", "MeshGateway": {}, "Expose": {}}
 
 def worst_status(checks: Iterable[Json]) -> str:
     """Return the status of a service with these checks."""
-    found = {each["Status"] for each in checks}
-    return next((each for each in (CRITICAL, WARNING) if each in found), PASSING)
+    found = {check["Status"] for check in checks}
+    return next((status for status in (CRITICAL, WARNING) if status in found), PASSING)
 
 
 def _family(host: str) -> str:
@@ -155,7 +155,7 @@ class ConsulEntry:
     @property
     def check_ids(self) -> set[str]:
         """The ids of the checks that a client registered."""
-        ids = {each.id for each in self.instance.checks} | self.extras.checks.keys()
+        ids = {check.id for check in self.instance.checks} | self.extras.checks.keys()
         return ids - {NODE_MAINTENANCE} if self.is_of_consul else set()
 
     @cached_property
@@ -165,7 +165,7 @@ class ConsulEntry:
 
     def has_tags(self, wanted: Iterable[str]) -> bool:
         """Whether the entry has all these tags, ignoring case as Consul does."""
-        return all(any(each.lower() == tag.lower() for each in self.tags) for tag in wanted)
+        return all(any(other.lower() == tag.lower() for other in self.tags) for tag in wanted)
 
     @cached_property
     def node(self) -> Json:
@@ -178,12 +178,12 @@ class ConsulEntry:
     @cached_property
     def checks(self) -> list[Json]:
         """The service's checks, without the node's."""
-        return [each for each in self._all_checks if each["ServiceID"]]
+        return [check for check in self._all_checks if check["ServiceID"]]
 
     @cached_property
     def node_checks(self) -> list[Json]:
         """The node's checks. An external node has no agent, and so no `serfHealth`."""
-        own = [each for each in self._all_checks if not each["ServiceID"]]
+        own = [check for check in self._all_checks if not check["ServiceID"]]
         return [_agent_check(self.extras.node), *own] if names.is_agent(self.extras.node) else own
 
     @cached_property
@@ -191,15 +191,19 @@ class ConsulEntry:
         instance, extras = self.instance, self.extras
         found = [
             self._check(
-                each.id,
-                extras.checks.get(each.id, CheckNotes())._replace(
-                    status=_STATUS_NAMES.get(each.state, CRITICAL), output=each.output
+                check.id,
+                extras.checks.get(check.id, CheckNotes())._replace(
+                    status=_STATUS_NAMES.get(check.state, CRITICAL), output=check.output
                 ),
-                _TYPES.get(each.kind, ""),
+                _TYPES.get(check.kind, ""),
             )
-            for each in instance.checks
+            for check in instance.checks
         ]
-        found += (self._check(name, each) for name, each in extras.checks.items() if each.status)
+        found += (
+            self._check(name, check_notes)
+            for name, check_notes in extras.checks.items()
+            if check_notes.status
+        )
         is_down = instance.unhealthy or instance.status != model_pb2.STATUS_UP
         if (is_down and worst_status(found) != CRITICAL) or not (found or self.is_of_consul):
             status = model_pb2.Status.Name(instance.status).removeprefix("STATUS_")
@@ -271,7 +275,9 @@ class ConsulEntry:
         fields = {"zone": instance.zone, "version": instance.version, TAGS: self.extras.meta_tags}
         meta = {name: value for name, value in fields.items() if value}
         meta.update(
-            each for each in instance.metadata.items() if each[0] not in (TAGS, REASON, NODE_REASON)
+            entry
+            for entry in instance.metadata.items()
+            if entry[0] not in (TAGS, REASON, NODE_REASON)
         )
         return dict(sorted(meta.items()))
 
@@ -322,7 +328,9 @@ class ConsulEntry:
 
 def node_checks_of(entries: Iterable[ConsulEntry]) -> list[Json]:
     """Return each check of the entries' nodes once. Of several copies, the last one counts."""
-    found = {(at["Node"].lower(), at["CheckID"]): at for each in entries for at in each.node_checks}
+    found = {
+        (at["Node"].lower(), at["CheckID"]): at for entry in entries for at in entry.node_checks
+    }
     return [found[name] for name in sorted(found)]
 
 

@@ -58,12 +58,12 @@ class BodyFields:
         if not isinstance(value, dict):
             raise undecodable("expected an object")
         self.values: dict[str, object] = {}
-        for name, each in value.items():
+        for name, element in value.items():
             folded = name.lower().replace("_", "")
             if known is not None and folded not in known:
                 raise undecodable(f'json: unknown field "{name[:80]}"')
-            if each is not None:
-                self.values[folded] = each
+            if element is not None:
+                self.values[folded] = element
 
     @classmethod
     def parse(cls, body: bytes, known: Container[str] | None = None) -> BodyFields:
@@ -93,14 +93,14 @@ class BodyFields:
     def texts(self, name: str) -> list[str]:
         """Return a list of texts."""
         found = self.get(name, list)
-        if not all(isinstance(each, str) for each in found):
+        if not all(isinstance(element, str) for element in found):
             raise undecodable(f"{name} must be a list of texts")
         return found
 
     def pairs(self, name: str) -> dict[str, str]:
         """Return an object of texts."""
         found = self.get(name, dict)
-        if not all(isinstance(each, str) for each in found.values()):
+        if not all(isinstance(element, str) for element in found.values()):
             raise undecodable(f"the values of {name} must be texts")
         return found
 

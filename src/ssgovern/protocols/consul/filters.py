@@ -184,14 +184,14 @@ def _value_of(token: str) -> str:
 def _any_value(path: list[str], holds: Callable[[object], bool], negated: bool) -> Predicate:
     # As in Consul, a selector that passes through a list matches if any element matches. A negation
     # applies to each element, not to the overall result.
-    return lambda document: any(holds(each) != negated for each in _values(document, path))
+    return lambda document: any(holds(value) != negated for value in _values(document, path))
 
 
 def _values(value: object, path: Sequence[str]) -> Iterator[object]:
     if not path or value is None:
         yield value
     elif isinstance(value, list):
-        for each in value:
-            yield from _values(each, path)
+        for element in value:
+            yield from _values(element, path)
     elif isinstance(value, dict):
         yield from _values(value.get(path[0]), path[1:])

@@ -122,7 +122,7 @@ class KeyCopy:
         # Use only the document with the empty id, which is the present version. The other
         # documents are a trial version or the marker of a release.
         key = names.unescaped(item.service)
-        if any(not each.id for each in (*upserted, *removed)):
+        if any(not config_version.id for config_version in (*upserted, *removed)):
             self.versions.pop(key, None)
             self.held.pop(key, None)
         for version in upserted:

@@ -185,7 +185,7 @@ class KeyRoutes:
         response = Response(200, body, JSON) if is_found else Response(404)
         response = indexed(response, number, is_current=copy.is_current or not wanted.is_stale)
         # Do not share a response that contains a secret: each reader needs its own audit entry.
-        if known is None or any(each.is_secret for each in found):
+        if known is None or any(key.is_secret for key in found):
             return response
         return self._shared(kind, query, response)
 
@@ -193,17 +193,17 @@ class KeyRoutes:
         if not self._access.enforced:
             return keys
         return [
-            each
-            for each in keys
-            if self._allows(call, READ, each.key)
-            and (not (values and each.is_secret) or self._allows(call, READ_SECRET, each.key))
+            key
+            for key in keys
+            if self._allows(call, READ, key.key)
+            and (not (values and key.is_secret) or self._allows(call, READ_SECRET, key.key))
         ]
 
     def _admit_to_secrets(self, call: ConsulCall, keys: Iterable[StoredKey]) -> None:
         items = ItemsFor.client(self._context, call.caller)
-        for each in keys:
-            if each.is_secret:
-                items.admit_to_secret(self._store.item_of(each.key))
+        for key in keys:
+            if key.is_secret:
+                items.admit_to_secret(self._store.item_of(key.key))
 
     async def _read(self, wanted: _KeyQuery) -> _KeyListing:
         """Read the keys once for all the requests that were woken by the same change."""
@@ -266,12 +266,12 @@ class KeyRoutes:
             return TRUE if await self._store.write(call.caller, key, write) else FALSE
         guards.DELETE.check(self._context.actor(call.caller), SOMEWHERE)
         keys = await self._store.read_prefix(key, values=False)
-        if not all(self._allows(call, PUBLISH, each.key) for each in keys):
+        if not all(self._allows(call, PUBLISH, stored_key.key) for stored_key in keys):
             raise PermissionDeniedError(f"not all keys under {key!r} may be deleted")
-        for each in self._store.deletable(call.caller, key, keys):
+        for name in self._store.deletable(call.caller, key, keys):
             # There may be very many keys, so extend the request's deadline for each deletion.
             async with call.request.waiting(0, lambda: None):
-                await self._store.write(call.caller, each, KeyWrite(None))
+                await self._store.write(call.caller, name, KeyWrite(None))
         return TRUE
 
     async def _transact(self, call: ConsulCall) -> Response:
@@ -279,23 +279,27 @@ class KeyRoutes:
             operations = read_operations(call.request.body)
         except LimitExceededError as error:
             raise rejected(413, error.message) from None
-        for each in operations:
-            action = PUBLISH if each.verb in WRITES else READ
-            if each.is_tree:
+        for operation in operations:
+            action = PUBLISH if operation.verb in WRITES else READ
+            if operation.is_tree:
                 self._access.check_somewhere(call.caller.principal, action)
             else:
-                self._check(call, action, each.key)
-        asked = {each.key for each in operations if each.verb in ("get", "get-or-empty")}
+                self._check(call, action, operation.key)
+        asked = {
+            operation.key for operation in operations if operation.verb in ("get", "get-or-empty")
+        }
 
         def admit(plan: TransactionPlan, found: Mapping[str, StoredKey]) -> TransactionPlan:
             if not all(self._allows(call, PUBLISH, key) for key in plan.changes):
                 raise PermissionDeniedError("not all keys of a tree may be deleted")
-            read = {each.key: found[each.key] for each in plan.results if each.shows_value}
-            shown = asked | {
-                each.key for each in self._visible(call, [*read.values()], values=True)
-            }
-            self._admit_to_secrets(call, (each for key, each in read.items() if key in shown))
-            results = [each for each in plan.results if not each.shows_value or each.key in shown]
+            read = {result.key: found[result.key] for result in plan.results if result.shows_value}
+            shown = asked | {key.key for key in self._visible(call, [*read.values()], values=True)}
+            self._admit_to_secrets(
+                call, (stored_key for key, stored_key in read.items() if key in shown)
+            )
+            results = [
+                result for result in plan.results if not result.shows_value or result.key in shown
+            ]
             return plan._replace(results=results)
 
         plan = await self._store.transact(call.caller, operations, admit)
@@ -319,13 +323,13 @@ def _parent_of(prefix: str) -> str:
 
 
 def _check_exclusive(call: ConsulCall, *parameters: str) -> None:
-    given = [each for each in parameters if each in call.request.query]
+    given = [parameter for parameter in parameters if parameter in call.request.query]
     if len(given) > 1:
         raise InvalidArgumentError(f"Conflicting flags: {', '.join(given)}", field=given[1])
 
 
 def _encoded(keys: Iterable[StoredKey]) -> bytes:
-    return json_bytes([_document(each.key, each.state) for each in keys])
+    return json_bytes([_document(key.key, key.state) for key in keys])
 
 
 def _document(key: str, state: KeyState) -> dict[str, object]:
@@ -345,4 +349,4 @@ def _encoded_names(keys: Iterable[StoredKey], prefix: str, separator: str) -> by
         at = key.find(separator, len(prefix)) if separator else -1
         return key if at < 0 else key[: at + len(separator)]
 
-    return json_bytes(list(dict.fromkeys(shortened(each.key) for each in keys)))
+    return json_bytes(list(dict.fromkeys(shortened(key.key) for key in keys)))

@@ -85,7 +85,7 @@ class ServiceReads:
     def readable(self, call: ConsulCall, entries: Iterable[ConsulEntry]) -> list[ConsulEntry]:
         """Return the entries that the caller may read. Raises if it may read no service at all."""
         reach = self._context.access.reach(call.caller.principal, "read")
-        return [each for each in entries if reach is None or reach.matches(self.key_of(each))]
+        return [entry for entry in entries if reach is None or reach.matches(self.key_of(entry))]
 
     async def one(self, call: ConsulCall, render: Render) -> Response:
         """Answer a query of the service in the path, under all spellings of its name."""
@@ -95,9 +95,9 @@ class ServiceReads:
 
         def render_copies(copies: list[TopicCopy[model_pb2.Instance]]) -> bytes:
             return render(
-                self._entry_of(copy.key.service, each.encoded)
+                self._entry_of(copy.key.service, document.encoded)
                 for copy in copies
-                for each in copy.documents
+                for document in copy.documents
             )
 
         followed = await context.service_cache.follow(key)
@@ -116,24 +116,24 @@ class ServiceReads:
         while True:
             await self._follow_spellings(call, key, topics)
             followed = topics[key]
-            copies = [topics[each].copy_of(each) for each in sorted(topics)]
+            copies = [topics[service_key].copy_of(service_key) for service_key in sorted(topics)]
             # The sum grows whenever one of the revisions does, although their shards differ.
             # Empty spellings are left out if possible, because nodes disagree on their revisions.
-            counted = [each for each in copies if not each.is_empty] or copies
-            for each in counted:
-                context.service_cache.check_claimed(each)
-            index = index_of(sum(each.revision for each in counted))
+            counted = [copy for copy in copies if not copy.is_empty] or copies
+            for copy in counted:
+                context.service_cache.check_claimed(copy)
+            index = index_of(sum(copy.revision for copy in counted))
             kind: object = variant, query.index
             version: object = variant
             if len(copies) > 1:
                 # The readable spellings depend on the caller's rights.
                 kind = kind, call.caller.principal
-                version = variant, *((each.key, each.revision) for each in copies)
+                version = variant, *((copy.key, copy.revision) for copy in copies)
             rendered = followed.copy_of(key).rendered
             body = cached(rendered, version, partial(render_copies, copies))
             if known is None and index == query.index:
                 known = body
-            if all(each.is_empty for each in copies):
+            if all(copy.is_empty for copy in copies):
                 # Nodes may report different revisions for an empty service, so never return an
                 # index below the client's.
                 index = max(index, query.index)
@@ -156,26 +156,30 @@ class ServiceReads:
         allows = partial(self._context.access.allows, call.caller.principal, "read")
         while True:
             spelled = map(self.key, self._directory.spellings(key.service))
-            keys = [each for each in spelled if each == key or allows(each)]
-            missing = [each for each in keys if each not in topics or topics[each].watch.error]
+            keys = [other for other in spelled if other == key or allows(other)]
+            missing = [
+                service_key
+                for service_key in keys
+                if service_key not in topics or topics[service_key].watch.error
+            ]
             if not missing:
                 break
             topics[missing[0]] = await self._context.service_cache.follow(missing[0])
-        for each in topics.keys() - keys:
-            del topics[each]
+        for service_key in topics.keys() - keys:
+            del topics[service_key]
 
     async def _changed(self, key: ServiceKey, topics: Iterable[CachedServices]) -> None:
         """Wait until one of the topics changes, or the name appears in a new spelling."""
         changed = asyncio.Event()
         by_name, folded = self._directory.spelling_observers, key.service.lower()
-        observers = [by_name.setdefault(folded, {}), *(each.observers for each in topics)]
-        for each in observers:
-            each[changed.set] = None
+        observers = [by_name.setdefault(folded, {}), *(topic.observers for topic in topics)]
+        for observer in observers:
+            observer[changed.set] = None
         try:
             await changed.wait()
         finally:
-            for each in observers:
-                del each[changed.set]
+            for observer in observers:
+                del observer[changed.set]
             if not by_name[folded]:
                 del by_name[folded]
 
@@ -208,7 +212,9 @@ class ServiceReads:
             entries = directory.all() if node is None else list(directory.on_node(node))
             if with_records:
                 records = sorted(directory.records.items())
-                entries += (each for name, each in records if node is None or name == node.lower())
+                entries += (
+                    entry for name, entry in records if node is None or name == node.lower()
+                )
             found = self.readable(call, entries)
             if idle is not None and (node or idle.name).lower() == idle.name.lower():
                 instance = new_record(idle).finished()

@@ -173,7 +173,7 @@ class Registrations:
             _check_complete(_definition_of(entry))
         source = new_record(node)
         add(source)
-        is_probed = any(each.kind != model_pb2.CHECK_KIND_TTL for each in source.instance.checks)
+        is_probed = any(check.kind != model_pb2.CHECK_KIND_TTL for check in source.instance.checks)
         if source.extras.private_checks or (is_probed and node.name == names.SHARED_NODE):
             raise InvalidArgumentError(
                 "a node's check cannot have a Header or Body, and needs a TTL with "
@@ -190,8 +190,8 @@ class Registrations:
 
     async def remove_check(self, caller: Caller, entry: ConsulEntry, check_id: str) -> None:
         """Remove a check from a service, or from a record and the node's services."""
-        for each in self.holders_of(caller, entry, check_id):
-            await self.edit(caller, each, partial(Definition.remove_check, check_id=check_id))
+        for holder in self.holders_of(caller, entry, check_id):
+            await self.edit(caller, holder, partial(Definition.remove_check, check_id=check_id))
         if entry.is_node:
             await self._maybe_remove_record(caller, entry.extras.node)
 
@@ -201,9 +201,16 @@ class Registrations:
         Raises unless the caller may register them all.
         """
         services = self._services_of(entry.extras.node) if entry.is_node else []
-        found = [*(each for each in services if check_id in each.extras.node_checks), entry]
-        for each in found:
-            self._check(caller, "register", each)
+        found = [
+            *(
+                consul_entry
+                for consul_entry in services
+                if check_id in consul_entry.extras.node_checks
+            ),
+            entry,
+        ]
+        for consul_entry in found:
+            self._check(caller, "register", consul_entry)
         return found
 
     async def set_node_maintenance(
@@ -247,7 +254,7 @@ class Registrations:
                 await self.remove(caller, record)
 
     def _services_of(self, node: str) -> list[ConsulEntry]:
-        return [each for each in self._directory.on_node(node) if each.is_of_consul]
+        return [entry for entry in self._directory.on_node(node) if entry.is_of_consul]
 
     def _check(self, caller: Caller, action: str, entry: ConsulEntry) -> None:
         self._access.check(caller.principal, action, *self._reads.key_of(entry))

@@ -35,7 +35,9 @@ class SessionRights:
         if access.allows(principal, PUBLISH, self._every_key):
             return
         creators = self._keys_of(session.metadata.get(CREATOR, ""))
-        if creators and all(access.allows(principal, PUBLISH, each) for each in creators):
+        if creators and all(
+            access.allows(principal, PUBLISH, service_key) for service_key in creators
+        ):
             return
         await self._copy.load()
         held = [
@@ -56,7 +58,7 @@ class SessionRights:
         if PUBLISH in creator.everywhere:
             return [self._every_key]
         return [
-            self._every_key._replace(service=each.service)
-            for each in creator.somewhere.get(PUBLISH, Reach(())).patterns
-            if Reach([each._replace(service="*")]).matches(self._every_key)
+            self._every_key._replace(service=key.service)
+            for key in creator.somewhere.get(PUBLISH, Reach(())).patterns
+            if Reach([key._replace(service="*")]).matches(self._every_key)
         ]

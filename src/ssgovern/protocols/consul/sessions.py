@@ -178,7 +178,7 @@ class SessionRoutes:
         reach = access.reach(principal, action)
         every_key = ServiceKey(self._settings.namespace, self._settings.kv_group, "*")
         if reach is not None:
-            groups = Reach(each._replace(service="*") for each in reach.patterns)
+            groups = Reach(key._replace(service="*") for key in reach.patterns)
             if not groups.matches(every_key):
                 access.check(principal, action, *every_key)
 
@@ -256,7 +256,9 @@ class SessionRoutes:
             if "id" in path:
                 found = list(filter(None, [await self._sessions.find(path["id"])]))
             else:
-                found = sorted(_on_node(followed, path.get("node")), key=lambda each: each.id)
+                found = sorted(
+                    _on_node(followed, path.get("node")), key=lambda instance: instance.id
+                )
             body = json_bytes(list(map(_document, found)))
             if known is None and index.is_known(body) and seen <= index.since:
                 known = body
@@ -268,8 +270,8 @@ class SessionRoutes:
 
 
 def _on_node(followed: CachedServices, node: str | None) -> Iterator[model_pb2.Instance]:
-    found = (each for copy in followed.copies() for each in copy.messages())
-    return (each for each in found if node in (None, each.metadata.get("node")))
+    found = (instance for copy in followed.copies() for instance in copy.messages())
+    return (instance for instance in found if node in (None, instance.metadata.get("node")))
 
 
 def _lock_delay_ms(sent: BodyFields) -> int:

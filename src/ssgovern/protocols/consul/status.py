@@ -41,14 +41,14 @@ class StatusRoutes:
         status = self._context.backend.cluster_status(shards=False)
         # A single node has neither a controller nor candidates, and leads itself.
         leader_id = status.controller_id if status.candidates else status.node_id
-        found = (each.address for each in status.nodes if each.node_id == leader_id)
+        found = (node.address for node in status.nodes if node.node_id == leader_id)
         return next(found, "")
 
     async def peers(self, _request: Request) -> Response:
         """Return the addresses of the candidates."""
         status = self._context.backend.cluster_status(shards=False)
         ids = status.candidates or [status.node_id]
-        return json_response([each.address for each in status.nodes if each.node_id in ids])
+        return json_response([node.address for node in status.nodes if node.node_id in ids])
 
     async def _datacenters(self, _call: ConsulCall) -> Response:
         return json_response([self._settings.datacenter])

@@ -120,7 +120,7 @@ class KeyStore:
         If `values` is False, the result has no values and no indexes.
         """
         found = await self._collect(prefix, values=values)
-        if not (values and any(each.key.endswith(_SEMAPHORE) for each in found)):
+        if not (values and any(key.key.endswith(_SEMAPHORE) for key in found)):
             return found
         # Shards are read at different moments, so a single read may miss the key of a semaphore's
         # holder. The semaphore's client would then evict that holder. So repeat the read until two
@@ -136,12 +136,12 @@ class KeyStore:
         items = await configuration.items(
             names.escaped(prefix), group=self._group, timeout=limits.HTTP_FORWARD_MS / 1000.0
         )
-        listed = {names.unescaped(each.name): each.version for each in items}
+        listed = {names.unescaped(item.name): item.version for item in items}
         keys = sorted(key for key in listed if key.startswith(prefix))
         if values:
             _check_size(prefix, sum(listed[key].size_bytes for key in keys))
         found = [await self._listed(key, listed[key], values=values) for key in keys]
-        return [each for each in found if each.state.exists]
+        return [key for key in found if key.state.exists]
 
     async def _listed(self, key: str, listed: ConfigVersion, *, values: bool) -> StoredKey:
         if await self._is_abandoned(key, listed.labels.get(SESSION, "")):
@@ -156,10 +156,12 @@ class KeyStore:
 
     async def read_stale(self, prefix: str) -> list[StoredKey]:
         """Read the keys with a prefix from this node's local copy, which may be out of date."""
-        pushed = {key: each for key, each in self.copy.versions.items() if key.startswith(prefix)}
-        _check_size(prefix, sum(each.size_bytes for each in pushed.values()))
+        pushed = {
+            key: version for key, version in self.copy.versions.items() if key.startswith(prefix)
+        }
+        _check_size(prefix, sum(version.size_bytes for version in pushed.values()))
         found = [await self.read_copied(key) for key in sorted(pushed)]
-        return [each for each in found if each.state.exists]
+        return [key for key in found if key.state.exists]
 
     async def read_copied(self, key: str) -> StoredKey:
         """Read a key from this node's local copy if its value is there, else from its primary."""
@@ -211,7 +213,7 @@ class KeyStore:
         covers an item that is not one of them.
         """
         author = "" if caller.principal is None else caller.principal.name
-        kept = [each.key for each in keys if not self._is_own(each, prefix, author)]
+        kept = [key.key for key in keys if not self._is_own(key, prefix, author)]
         more = f" and {len(kept) - _NAMED_MAX} more" if len(kept) > _NAMED_MAX else ""
         named = ", ".join(kept[:_NAMED_MAX]) + more
         if kept and prefix:
@@ -226,7 +228,7 @@ class KeyStore:
                 caller.address,
                 named,
             )
-        return [each.key for each in keys if self._is_own(each, prefix, author)]
+        return [key.key for key in keys if self._is_own(key, prefix, author)]
 
     def _is_own(self, found: StoredKey, prefix: str, author: str) -> bool:
         if found.key.startswith("@"):
@@ -244,7 +246,11 @@ class KeyStore:
     ) -> LockHolder:
         """Return a session as the holder of a key, barred if a bridge from Consul forbids that."""
         bridges = await self._context.service_cache.read(gate_key(self._namespace))
-        barring = [each.id for each in bridges.messages() if not is_moved(found.key, each.metadata)]
+        barring = [
+            instance.id
+            for instance in bridges.messages()
+            if not is_moved(found.key, instance.metadata)
+        ]
         if barring and found.state.session != session.id:
             reason = (
                 f"{barring[0]} may grant the lock {found.key} too. Once all its users have left"
@@ -271,21 +277,23 @@ class KeyStore:
         cannot change until it is written, but a tree that it reads can.
         """
         items = ItemsFor.client(self._context, caller)
-        named = sorted({each.key for each in operations if not each.is_tree})
+        named = sorted({operation.key for operation in operations if not operation.is_tree})
         async with AsyncExitStack() as queues:
-            for key in named if any(each.verb in WRITES for each in operations) else ():
+            for key in named if any(operation.verb in WRITES for operation in operations) else ():
                 await queues.enter_async_context(self._locks.queue(key))
             for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
                 found = await self._read_for(operations)
                 spared = self._spared(caller, operations, found)
                 holders = {}
-                for each in (each for each in operations if each.verb == "lock"):
-                    await self._prepare_lock(each.key)
-                    if (session := await self._sessions.find(each.session)) is not None:
+                for operation in (
+                    key_operation for key_operation in operations if key_operation.verb == "lock"
+                ):
+                    await self._prepare_lock(operation.key)
+                    if (session := await self._sessions.find(operation.session)) is not None:
                         await self.session_rights.check(caller, session)
-                        holder = await self._holder(caller, found[each.key], session)
-                        holders[each.session, each.key] = holder
-                states = {key: each.state for key, each in found.items()}
+                        holder = await self._holder(caller, found[operation.key], session)
+                        holders[operation.session, operation.key] = holder
+                states = {key: stored.state for key, stored in found.items()}
                 now_ms = self._context.backend.runtime.wall_ms()
                 plan = decide_transaction(operations, states, holders, now_ms, spared)
                 plan = admit(plan, found)
@@ -305,17 +313,23 @@ class KeyStore:
     ) -> set[str]:
         """Return the keys that a transaction's recursive deletes leave. Raises as `deletable`."""
         spared: set[str] = set()
-        for prefix in (each.key for each in operations if each.verb == "delete-tree"):
+        for prefix in (
+            operation.key for operation in operations if operation.verb == "delete-tree"
+        ):
             covered = {k: e for k, e in found.items() if e.state.exists and k.startswith(prefix)}
             spared |= covered.keys() - self.deletable(caller, prefix, [*covered.values()])
         return spared
 
     async def _read_for(self, operations: Sequence[KeyOperation]) -> dict[str, StoredKey]:
         found: dict[str, StoredKey] = {}
-        for prefix in dict.fromkeys(each.key for each in operations if each.is_tree):
-            found.update((each.key, each) for each in await self.read_prefix(prefix, values=True))
-            _check_size(prefix, sum(len(each.state.value) for each in found.values()))
-        for key in dict.fromkeys(each.key for each in operations if not each.is_tree):
+        for prefix in dict.fromkeys(operation.key for operation in operations if operation.is_tree):
+            found.update(
+                (stored.key, stored) for stored in await self.read_prefix(prefix, values=True)
+            )
+            _check_size(prefix, sum(len(stored.state.value) for stored in found.values()))
+        for key in dict.fromkeys(
+            operation.key for operation in operations if not operation.is_tree
+        ):
             found[key] = await self.read(key)
         return found
 
@@ -333,7 +347,8 @@ class KeyStore:
         fences = [key for key in named if changes and key not in changes]
         if len(changes) + len(fences) <= 1:
             numbers = {
-                k: await self._locks.publish(items, found[k], each) for k, each in changes.items()
+                k: await self._locks.publish(items, found[k], change)
+                for k, change in changes.items()
             }
             return numbers if all(numbers.values()) else None
         if len(changes) > CONFIG_RELEASE_ITEMS_MAX:
@@ -343,17 +358,19 @@ class KeyStore:
             )
         wanted = {
             names.escaped(key): ToRelease(
-                self._locks.version_of(found[key], each), found[key].newest
+                self._locks.version_of(found[key], change), found[key].newest
             )
-            for key, each in changes.items()
+            for key, change in changes.items()
         }
         for key in fences:
             same = self._locks.version_of(found[key], KeyChange(found[key].state.value))
             wanted[names.escaped(key)] = ToRelease(same, found[key].newest, is_condition=True)
-        for item, each in wanted.items():
-            if not each.version.deleted:
-                validator = self._as_node if each.is_condition else items
-                await validator.validate_or_text(self.item_of(names.unescaped(item)), each.version)
+        for item, released in wanted.items():
+            if not released.version.deleted:
+                validator = self._as_node if released.is_condition else items
+                await validator.validate_or_text(
+                    self.item_of(names.unescaped(item)), released.version
+                )
         # The name starts like a key, so that a right to the keys' prefix covers the release.
         unique = self._context.backend.runtime.random_bytes(8).hex()
         name = self.item_of(f"{min(changes)[:_RELEASE_PREFIX_CHARS_MAX]}.txn-{unique}")
@@ -361,7 +378,7 @@ class KeyStore:
             release = await items.release(name, wanted)
         except RevisionConflictError:
             return None
-        return {names.unescaped(each.item): each.version for each in release.members}
+        return {names.unescaped(member.item): member.version for member in release.members}
 
     async def free_abandoned(self) -> None:
         """Keep releasing the locks that are held by ended sessions, until cancelled.

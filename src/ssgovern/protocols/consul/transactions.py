@@ -76,7 +76,7 @@ def read_operations(body: bytes) -> list[KeyOperation]:
         raise LimitExceededError(
             f"Transaction contains too many operations ({len(listed)} > {most})", limit=most
         )
-    return [_operation(BodyFields(each)) for each in listed]
+    return [_operation(BodyFields(operation)) for operation in listed]
 
 
 def _operation(sent: BodyFields) -> KeyOperation:
@@ -174,4 +174,6 @@ def _write_of(operation: KeyOperation, holders: _Holders) -> KeyWrite:
 def _without_pending_index(change: KeyChange) -> KeyChange:
     """Drop the creation index of a key that an earlier operation of this transaction created."""
     pending = CREATE_INDEX, str(index_of(PENDING))
-    return change._replace(labels=dict(each for each in change.labels.items() if each != pending))
+    return change._replace(
+        labels=dict(entry for entry in change.labels.items() if entry != pending)
+    )

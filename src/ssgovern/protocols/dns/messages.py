@@ -132,7 +132,7 @@ def wire_name(text: str) -> bytes | None:
         labels = text.removesuffix(".").encode("idna").split(b".")
     except UnicodeError:
         return None
-    name = b"".join(bytes([len(each)]) + each for each in labels) + b"\0"
+    name = b"".join(bytes([len(label)]) + label for label in labels) + b"\0"
     return name if all(labels) and len(name) <= _NAME_BYTES_MAX else None
 
 
@@ -172,9 +172,9 @@ def response(
 
 def _fitting(records: Iterable[bytes], room: int) -> tuple[list[bytes], int]:
     taken = []
-    for each in records:
-        if len(each) > room:
+    for encoded in records:
+        if len(encoded) > room:
             break
-        room -= len(each)
-        taken.append(each)
+        room -= len(encoded)
+        taken.append(encoded)
     return taken, room

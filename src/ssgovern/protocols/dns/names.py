@@ -70,13 +70,13 @@ def _of_consul(labels: list[str], datacenter: str) -> ServiceName | OtherName:
     own = datacenter.split(".")
     if labels[-len(own) :] == own:
         labels = labels[: -len(own)]
-    if len(labels) == 2 and all(each.startswith("_") for each in labels):
+    if len(labels) == 2 and all(label.startswith("_") for label in labels):
         labels = [*labels, "service"]
     if len(labels) < 2 or labels[-1] != "service":
         return OtherName(CONSUL, exists=labels in ([], ["service"], [_ADDRESSES]))
     service = labels[:-1]
-    if len(service) == 2 and all(each.startswith("_") for each in service):
-        name, tag = (each[1:] for each in service)
+    if len(service) == 2 and all(label.startswith("_") for label in service):
+        name, tag = (label[1:] for label in service)
         service = [name] if tag == "tcp" else [tag, name]
     return ServiceName(CONSUL, "", DEFAULT_GROUP, ".".join(service))
 

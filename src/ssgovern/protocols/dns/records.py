@@ -60,7 +60,7 @@ def selectors_of(instance: model_pb2.Instance, domain: str) -> list[str]:
     In the Consul domain, these are the instance's tags. In other domains, its zone is the label.
     """
     found = instance.metadata.get("tags", "").split(",") if domain == CONSUL else [instance.zone]
-    return [each.lower() for each in found if each]
+    return [address.lower() for address in found if address]
 
 
 def _as_registered(instance: model_pb2.Instance) -> model_pb2.Instance:

@@ -83,7 +83,7 @@ class Resolver:
         self._namespace = settings.namespace
         self._ttl_s = settings.ttl_s
         self._draw = context.backend.runtime.rng.random
-        self._authority = {each: start_of_authority(each, self._ttl_s) for each in (OURS, CONSUL)}
+        self._authority = {zone: start_of_authority(zone, self._ttl_s) for zone in (OURS, CONSUL)}
         self._groups: dict[tuple[str, str], _Group] = {}
         self._listings: dict[str, _Listing] = {}
 

@@ -27,6 +27,6 @@ def demands_of(key: ServiceKey, instance: model_pb2.Instance) -> Iterator[Demand
         for address in extras.texts.get(field, "").split(","):
             name = our_name(address.strip())
             if not (name.upper() == key.service.upper() or name in own or _NO_NAME.fullmatch(name)):
-                spelt = (key._replace(service=each) for each in (name.lower(), name))
-                rights = tuple(("register", each) for each in spelt)
+                spelt = (key._replace(service=spelling) for spelling in (name.lower(), name))
+                rights = tuple(("register", service_key) for service_key in spelt)
                 yield Demand(f"{field} lists the instance as {name:.200}", rights)

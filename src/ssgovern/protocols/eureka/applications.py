@@ -161,7 +161,7 @@ class Applications:
     def find_anywhere(self, instance_id: str) -> list[ListedInstance]:
         """Return the instances with this id, of all applications."""
         name = our_name(instance_id)
-        return [each[name] for each in self._apps.values() if name in each]
+        return [by_id[name] for by_id in self._apps.values() if name in by_id]
 
     def of(self, app: str) -> list[ListedInstance]:
         """Return the instances of an application."""
@@ -169,7 +169,7 @@ class Applications:
 
     def all(self) -> list[ListedInstance]:
         """Return all instances."""
-        return [listed for each in self._apps.values() for listed in each.values()]
+        return [listed for by_id in self._apps.values() for listed in by_id.values()]
 
     def recent(self, now_ms: int) -> list[ListedInstance]:
         """Return the instances changed or removed recently enough to be in Eureka's delta list."""
@@ -182,7 +182,10 @@ class Applications:
         A client that has missed an older removal then counts too many instances, and fetches the
         full list.
         """
-        return [*(each for each in self.recent(now_ms) if each.action == DELETED), *self.all()]
+        return [
+            *(instance for instance in self.recent(now_ms) if instance.action == DELETED),
+            *self.all(),
+        ]
 
     @property
     def hash(self) -> str:
@@ -217,7 +220,7 @@ def render_applications(
     by_app: dict[str, list[ListedInstance]] = {}
     for listed in instances:
         by_app.setdefault(listed.app, []).append(listed)
-    apps = [_application(each, form) for each in by_app.values()]
+    apps = [_application(app_instances, form) for app_instances in by_app.values()]
     if form is Format.XML:
         head = xml.children({"versions__delta": version, "apps__hashcode": hashed})
         return b"<applications>%b%b</applications>" % (head.encode(), b"".join(apps))
@@ -229,7 +232,7 @@ def render_applications(
 
 
 def _application(instances: Sequence[ListedInstance], form: Format) -> bytes:
-    encoded, app = [each.encoded(form) for each in instances], their_name(instances[0].app)
+    encoded, app = [instance.encoded(form) for instance in instances], their_name(instances[0].app)
     if form is Format.XML:
         name = xml.element("name", app).encode()
         return b"<application>%b%b</application>" % (name, b"".join(encoded))

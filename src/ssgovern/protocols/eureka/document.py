@@ -331,7 +331,7 @@ def _pairs(value: object) -> dict[str, str]:
     """Return metadata as strings, without the key `@class` that Java adds to an empty map."""
     if not isinstance(value, dict):
         return {}
-    return {key: _text(each) for key, each in value.items() if key and key != "@class"}
+    return {key: _text(element) for key, element in value.items() if key and key != "@class"}
 
 
 def _data_center(value: object) -> Info:

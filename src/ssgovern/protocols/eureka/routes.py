@@ -339,7 +339,7 @@ class EurekaRoutes:
     async def _by_vip(self, field: str, call: _Call) -> Response:
         view, reach = await self._whole(call)
         vip = call.request.path["vip"]
-        having = (each for each in view.applications.all() if each.has_vip(field, vip))
+        having = (instance for instance in view.applications.all() if instance.has_vip(field, vip))
         found = view.within(reach, having)
         body = render_applications(found, _VIP_VERSION, _hash(found), call.form)
         return Response(200, body, call.form.value)
@@ -367,11 +367,11 @@ class EurekaRoutes:
 def _complete_delta(view: NamespaceView, now_ms: int) -> list[ListedInstance]:
     """Leave out unclaimed instances, which the client would mark as down in its own list."""
     return [
-        each
-        for each in view.applications.complete_delta(now_ms)
-        if each.action == document.DELETED
-        or each.instance.out_of_service
-        or not (each.instance.unhealthy and is_unclaimed(instance_from_wire(each.instance)))
+        instance
+        for instance in view.applications.complete_delta(now_ms)
+        if instance.action == document.DELETED
+        or instance.instance.out_of_service
+        or not (instance.instance.unhealthy and is_unclaimed(instance_from_wire(instance.instance)))
     ]
 
 
@@ -412,11 +412,11 @@ def _listing(
 
 @lru_cache(maxsize=1024)
 def _groups_of(reach: Reach) -> Reach:
-    return Reach(each._replace(service="*") for each in reach.patterns)
+    return Reach(key._replace(service="*") for key in reach.patterns)
 
 
 def _hash(instances: Iterable[ListedInstance]) -> str:
-    return hash_of(Counter(each.status for each in instances))
+    return hash_of(Counter(instance.status for instance in instances))
 
 
 def _body_of(request: Request) -> dict[str, object]:

@@ -48,7 +48,7 @@ class NamespaceView:
 
     def remember(self, key: ResponseKey, version: int, response: Response) -> None:
         """Cache a response until the next change."""
-        if sum(len(each.body) for _, each in self.responses.values()) > _RESPONSE_BYTES_MAX:
+        if sum(len(cached.body) for _, cached in self.responses.values()) > _RESPONSE_BYTES_MAX:
             self.responses.clear()
         self.responses[key] = version, response
 
@@ -62,9 +62,9 @@ class NamespaceView:
         if sum(map(len, self._readable.values())) > _READABLE_PAIRS_MAX:
             self._readable.clear()
         readable, namespace = self._readable.setdefault(reach, {}), self.followed.target.namespace
-        for service in {each.service for each in listed}.difference(readable):
+        for service in {instance.service for instance in listed}.difference(readable):
             readable[service] = reach.matches(ServiceKey(namespace, DEFAULT_GROUP, service))
-        return [each for each in listed if readable[each.service]]
+        return [instance for instance in listed if readable[instance.service]]
 
     def close(self) -> None:
         """Stop following the namespace."""

@@ -62,7 +62,9 @@ def element(name: str, value: object) -> str:
         # Users choose the metadata keys, so those keys get no such meaning here.
         return f"<{name}>{children(value)}</{name}>"
     attributes = "".join(
-        f' {key[1:]}="{escaped(each)}"' for key, each in value.items() if key.startswith("@")
+        f' {key[1:]}="{escaped(attribute)}"'
+        for key, attribute in value.items()
+        if key.startswith("@")
     )
     inside = escaped(str(value["$"])) if "$" in value else children(value)
     return f"<{name}{attributes}>{inside}</{name}>"
@@ -70,7 +72,7 @@ def element(name: str, value: object) -> str:
 
 def children(fields: dict[str, Any]) -> str:
     """Return an element for each field."""
-    return "".join(element(key, each) for key, each in fields.items() if _NAME.fullmatch(key))
+    return "".join(element(key, field) for key, field in fields.items() if _NAME.fullmatch(key))
 
 
 def escaped(text: str) -> str:

@@ -31,15 +31,15 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
             "nacos-unprobed", "warning", problem, remedy, ", ".join(unprobed[:_NAMED_MAX])
         )
     # The rest is only advice, because anybody can cause it.
-    clients = [each for facts in visit.facts.values() for each in facts.refused_clients]
-    stopped = [each for each in clients if each.has_stopped_listening]
-    if named := sorted(f"{each.name} at {each.address}: {each.reason}" for each in stopped):
+    clients = [client for facts in visit.facts.values() for client in facts.refused_clients]
+    stopped = [client for client in clients if client.has_stopped_listening]
+    if named := sorted(f"{client.name} at {client.address}: {client.reason}" for client in stopped):
         problem = f"{counted(len(named), 'connected Nacos client')} may have stopped listening"
         remedy = "restart those that should follow their configuration."
         yield Finding(
             "client-not-listening", "advice", problem, remedy, "; ".join(named[:_NAMED_MAX])
         )
-    refused = [each for each in clients if each.rules_item]
+    refused = [client for client in clients if client.rules_item]
     if named := sorted({f"{e.name} at {e.address}, {e.rules_item}: {e.reason}" for e in refused}):
         problem = f"the Nacos port refuses {counted(len(named), 'reader')} of rules"
         yield Finding(
@@ -50,21 +50,28 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
 async def _unprobed(visit: DoctorVisit) -> list[str]:
     """Return the persistent instances that lack the probe which their settings ask for."""
     serving = [e.settings for e in visit.facts.values() if e.settings.get("nacos.port", "0") != "0"]
-    is_probing = any(each.get("nacos.probe_persistent", "").lower() == "true" for each in serving)
+    is_probing = any(
+        scalar_map.get("nacos.probe_persistent", "").lower() == "true" for scalar_map in serving
+    )
     unprobed = []
     for registry in visit.namespaces if is_probing else ():
         for summary in await registry.services():
             lacking = [
-                each
-                for each in await stored_instances(registry, summary.key)
-                if each.foreign.protocol == document.PROTOCOL and ORIGIN not in each.metadata
-                if not (document.is_ephemeral(each) or each.checks or document.is_portless(each))
+                instance
+                for instance in await stored_instances(registry, summary.key)
+                if instance.foreign.protocol == document.PROTOCOL
+                and ORIGIN not in instance.metadata
+                if not (
+                    document.is_ephemeral(instance)
+                    or instance.checks
+                    or document.is_portless(instance)
+                )
             ]
             exempt = await _exempt_clusters(registry, summary.key) if lacking else ()
             unprobed += [
-                f"{summary.key} {each.id}"
-                for each in lacking
-                if document.cluster_of(each) not in exempt
+                f"{summary.key} {instance.id}"
+                for instance in lacking
+                if document.cluster_of(instance) not in exempt
             ]
     return unprobed
 

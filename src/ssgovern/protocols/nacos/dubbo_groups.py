@@ -33,9 +33,9 @@ class DubboGroups:
         group = Pattern(copy.key.namespace, copy.key.group, "")
         if group not in self._groups:
             self._groups = {
-                name: each
-                for name, each in self._groups.items()
-                if not (each[0].topic.watch.is_loaded and each[0].close_if_idle())
+                name: entry
+                for name, entry in self._groups.items()
+                if not (entry[0].topic.watch.is_loaded and entry[0].close_if_idle())
             }
         # The cache logs that it is full.
         with suppress(SsGovernError, TimeoutError):
@@ -55,4 +55,4 @@ class DubboGroups:
         interfaces = found[0]
         for application in interfaces.applications_of(copy.key):
             self._cache.note_reader(interfaces.topic, application)
-        return [interfaces.shown(copy.key, each) for each in copy.messages()]
+        return [interfaces.shown(copy.key, instance) for instance in copy.messages()]

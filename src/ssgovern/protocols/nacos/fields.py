@@ -91,7 +91,7 @@ class Fields:
     def each(self, name: str, count_max: int) -> list[Fields]:
         """Return a list of objects, given directly or as a JSON string."""
         value = self._structure(name, [])
-        if not isinstance(value, list) or not all(isinstance(each, dict) for each in value):
+        if not isinstance(value, list) or not all(isinstance(element, dict) for element in value):
             raise _invalid(name, "a list of objects")
         if len(value) > count_max:
             raise LimitExceededError(
@@ -99,7 +99,7 @@ class Fields:
                 field=name,
                 limit=count_max,
             )
-        return [Fields(each) for each in value]
+        return [Fields(element) for element in value]
 
     def pairs(self, name: str) -> dict[str, str]:
         """Return a map of strings, from an object or from `key=value,key=value`."""
@@ -107,14 +107,14 @@ class Fields:
         if value == "null":
             return {}
         if isinstance(value, str) and value and not value.lstrip().startswith("{"):
-            split = [each.partition("=") for each in value.split(",")]
+            split = [part.partition("=") for part in value.split(",")]
             if not all(equals for _, equals, _ in split):
                 raise _invalid(name, "a JSON object or key=value,key=value")
             return {key: text for key, _, text in split}
         return {
-            key: each if isinstance(each, str) else json_bytes(each).decode()
-            for key, each in self.inner(name).values.items()
-            if each is not None
+            key: element if isinstance(element, str) else json_bytes(element).decode()
+            for key, element in self.inner(name).values.items()
+            if element is not None
         }
 
     def _structure(self, name: str, default: object) -> object:

@@ -55,7 +55,7 @@ class ListeningClient(NamedTuple):
         app = "".join(filter(str.isprintable, (app or "")[:_APP_CHARS_MAX]))
         if self.name != _UNNAMED or app in ("", _NO_APP):
             return self
-        names = tuple(app + _NAMED if each == _UNNAMED else each for each in self.identity.names)
+        names = tuple(app + _NAMED if name == _UNNAMED else name for name in self.identity.names)
         return self._replace(name=app + _NAMED, identity=self.identity._replace(names=names))
 
 
@@ -164,21 +164,21 @@ class NacosFollowers:
     def rows(self, key: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
         """Yield the followers of an item."""
         self._expire()
-        for each in self._by_item.get(key, {}).values():
-            changed_at, behind_ms = each.item.topic.changed_at, 0
-            if each.current_at != changed_at:
+        for follower in self._by_item.get(key, {}).values():
+            changed_at, behind_ms = follower.item.topic.changed_at, 0
+            if follower.current_at != changed_at:
                 behind_ms = min(max(1, self._clock.now() - changed_at), _BEHIND_MS_MAX)
-            each.client = self.named(each.client)
+            follower.client = self.named(follower.client)
             yield applied_pb2.ServiceSubscriber(
-                session_id=each.client.id,
-                client_name=each.client.name,
-                address=each.client.address,
-                stated_address=each.client.stated_address,
+                session_id=follower.client.id,
+                client_name=follower.client.name,
+                address=follower.client.address,
+                stated_address=follower.client.stated_address,
                 says=True,
-                epoch=each.position.epoch,
-                revision=each.position.revision,
+                epoch=follower.position.epoch,
+                revision=follower.position.revision,
                 behind_ms=behind_ms,
-                version=each.version,
+                version=follower.version,
                 port="nacos",
             )
 

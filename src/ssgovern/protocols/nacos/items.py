@@ -113,7 +113,7 @@ def read_publication(fields: Fields) -> Publication:
         type_of(fields.text("type")),
         _given(fields, "desc"),
         {name: value for name, value in labels.items() if value is not None},
-        [each.strip() for each in fields.text("betaIps").split(",") if each.strip()],
+        [part.strip() for part in fields.text("betaIps").split(",") if part.strip()],
         fields.text("casMd5"),
     )
 
@@ -151,10 +151,10 @@ class NacosItems:
                 key = ServiceKey(item.namespace, DEFAULT_GROUP, item.service[: end.start()])
                 is_held = registry.placement.holds(shard_of(*key))
                 service = registry.state_of(key).services.get(key) if is_held else None
-                for each in () if service is None else service.instances.values():
+                for instance in () if service is None else service.instances.values():
                     # Searching the bytes first saves decoding every instance of a large service.
-                    may_fit = any(host.encode() in each.encoded for host in hosts)
-                    if may_fit and model_pb2.Instance.FromString(each.encoded).host in hosts:
+                    may_fit = any(host.encode() in instance.encoded for host in hosts)
+                    if may_fit and model_pb2.Instance.FromString(instance.encoded).host in hosts:
                         return key.service
         return ""
 
@@ -229,13 +229,20 @@ class NacosItems:
         found = await centre.followers(key.service, group=key.group, timeout=timeout_s)
         if found.unanswered:
             raise UnavailableError(f"node {found.unanswered[0]} did not list its listeners")
-        clients = [each for each in found.subscribers if each.port == "nacos" and each.says]
+        clients = [
+            subscriber
+            for subscriber in found.subscribers
+            if subscriber.port == "nacos" and subscriber.says
+        ]
         md5s = {}
-        for number in sorted({each.version for each in clients} - {0}):
+        for number in sorted({subscriber.version for subscriber in clients} - {0}):
             with suppress(NotFoundError):
                 md5s[number] = md5_of((await self.read(caller, key, number)).content or b"")
-        clients.sort(key=lambda each: -each.version)
-        return {each.stated_address or each.address: md5s.get(each.version, "") for each in clients}
+        clients.sort(key=lambda subscriber: -subscriber.version)
+        return {
+            subscriber.stated_address or subscriber.address: md5s.get(subscriber.version, "")
+            for subscriber in clients
+        }
 
     # --- changing --------------------------------------------------------------------------
 

@@ -67,14 +67,14 @@ class ServiceSelection(NamedTuple):
         if found is None:
             clusters = self.clusters.split(",")
             rows = [
-                document.write_instance(self.service, each)
-                for each in dubbo.shown(copy)
-                if document.is_enabled(each)
-                and (not self.clusters or document.cluster_of(each) in clusters)
+                document.write_instance(self.service, instance)
+                for instance in dubbo.shown(copy)
+                if document.is_enabled(instance)
+                and (not self.clusters or document.cluster_of(instance) in clusters)
             ]
-            healthy = [each for each in rows if each["healthy"]]
+            healthy = [row for row in rows if row["healthy"]]
             if threshold is not None and rows and len(healthy) / len(rows) <= threshold:
-                found = json_bytes([each | {"healthy": True} for each in rows]), True
+                found = json_bytes([row | {"healthy": True} for row in rows]), True
             else:
                 found = json_bytes(healthy if self.healthy_only else rows), False
             if len(copy.rendered) < nacos_limits.NACOS_RENDERINGS_MAX:
@@ -180,7 +180,7 @@ class Naming:
         # Pages count from 1, but Dubbo asks for page 0. Treat that as the first page.
         start = max(fields.whole("pageNo", 1) - 1, 0) * size
         check_name("group", group)
-        names = [each.service for each in await self.readable(caller, namespace, group)]
+        names = [key.service for key in await self.readable(caller, namespace, group)]
         return len(names), names[start : start + size]
 
     async def readable(self, caller: Caller, namespace: str, group: str) -> list[ServiceKey]:
@@ -195,7 +195,7 @@ class Naming:
     ) -> list[model_pb2.Instance]:
         """Return a service's instances at an address. The calling code has checked rights."""
         copy = await self._context.service_cache.read(key)
-        return [each for each in copy.messages() if document.is_at(each, *address)]
+        return [instance for instance in copy.messages() if document.is_at(instance, *address)]
 
     # --- as the owner ----------------------------------------------------------------------
 
@@ -242,11 +242,11 @@ class Naming:
 
     async def renew_probes(self, caller: Caller, key: ServiceKey, cluster: str) -> None:
         """Register a cluster's persistent instances again, after its health checker has changed."""
-        for each in (await self._context.service_cache.read(key)).messages():
-            is_of_nacos = each.foreign.protocol == document.PROTOCOL and not each.lease_ms
-            is_kept = is_of_nacos and not document.is_ephemeral(each)
-            if is_kept and document.cluster_of(each) == cluster:
-                instance = undecided(deepcopy(each))
+        for member in (await self._context.service_cache.read(key)).messages():
+            is_of_nacos = member.foreign.protocol == document.PROTOCOL and not member.lease_ms
+            is_kept = is_of_nacos and not document.is_ephemeral(member)
+            if is_kept and document.cluster_of(member) == cluster:
+                instance = undecided(deepcopy(member))
                 instance.ClearField("checks")
                 if not await self._maybe_register_probed(caller, key, instance):
                     await self._writer.register(caller, key, instance, Lifetime())
@@ -273,9 +273,9 @@ class Naming:
         except NotOwnerError:
             # The node's copy may not have this instance yet.
             holders[name.id] = ""
-        for each in await self.instances_at(key, address):
-            is_updated = each.out_of_service or each.HasField("own")
-            holders[each.id] = document.extras_of(each).holder if is_updated else ""
+        for instance in await self.instances_at(key, address):
+            is_updated = instance.out_of_service or instance.HasField("own")
+            holders[instance.id] = document.extras_of(instance).holder if is_updated else ""
         for id_and_holder in holders.items():
             await self._writer.deregister(caller, LeaseName(key, *id_and_holder))
 
@@ -289,8 +289,8 @@ class Naming:
         found = await self.instances_at(key, address)
         if not found:
             raise no_instance(key, address)
-        for each in found:
-            await self.change_one(caller, key, each, change_of)
+        for instance in found:
+            await self.change_one(caller, key, instance, change_of)
 
     async def change_one(
         self, caller: Caller, key: ServiceKey, instance: model_pb2.Instance, change_of: ChangeOf

@@ -71,8 +71,8 @@ class RefusedReaders:
 
     def on_closed(self, client: ListeningClient) -> None:
         """Forget the refusals of a lost connection."""
-        for each in [each for each in self._refusals if each[0] == client.id]:
-            del self._refusals[each]
+        for key in [refusal for refusal in self._refusals if refusal[0] == client.id]:
+            del self._refusals[key]
 
     def facts(self) -> Iterator[RefusedClient]:
         """Yield all refused readers, for `doctor`."""

@@ -205,8 +205,8 @@ class SeataConnection(TcpConnection):
                 self._start(partial(self._serve, number, request), 1, len(body))
             elif request.numbers:
                 share = len(body) // len(request.numbers)
-                for each, its_number in zip(*request, strict=True):
-                    self._start(partial(self._serve, number, each, its_number), 1, share)
+                for part, its_number in zip(*request, strict=True):
+                    self._start(partial(self._serve, number, part, its_number), 1, share)
             else:
                 work = partial(self._serve_together, number, request.requests)
                 self._start(work, len(request.requests), len(body))
@@ -232,7 +232,9 @@ class SeataConnection(TcpConnection):
         # All responses leave together, so a join that waited for a lock would delay the others.
         may_wait = len(requests) == 1
         async with asyncio.TaskGroup() as tasks:
-            each = [tasks.create_task(self._answer(one, may_wait=may_wait)) for one in requests]
+            each = [
+                tasks.create_task(self._answer(request, may_wait=may_wait)) for request in requests
+            ]
         response = wire.merged_response([task.result() for task in each])
         return wire.frame(FrameKind.RESPONSE, number, response)
 
@@ -282,7 +284,7 @@ class SeataConnection(TcpConnection):
         domain = server.settings.domain_of(service_group)
         client = self._client = SeataClient(wire.version_of(version), application, domain, peer)
         self.seen = SeenClient(Caller(None, self.address), self.is_tls, version, application)
-        fitting = (one for one in (server.advertised, own) if _fits_into_xid(one))
+        fitting = (address for address in (server.advertised, own) if _fits_into_xid(address))
         check = partial(server.check, self.address, BEGIN, "*")
         self._requests = ClientRequests(
             server.coordinator, client, next(fitting, NO_ADDRESS), check

@@ -12,9 +12,9 @@ from ssgovern.server.health.findings import Finding
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     """Name the databases that have several URLs."""
-    distinct = (each.settings.get("seata.distinct_databases", "") for each in visit.facts.values())
+    distinct = (node.settings.get("seata.distinct_databases", "") for node in visit.facts.values())
     patterns = ",".join(distinct)
     for registry in visit.served_by("seata"):
         listing = await TransactionOperator(registry).unfinished("", 1, only_stuck=True)
-        for finding in check_spellings((each.name for each in listing.resources), patterns):
+        for finding in check_spellings((resource.name for resource in listing.resources), patterns):
             yield finding

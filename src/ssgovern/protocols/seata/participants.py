@@ -107,8 +107,8 @@ class Participants:
         while True:
             await self._changed.wait()
             self._changed.clear()
-            for each in check_spellings(self._serving, self._distinct_databases):
-                self._warnings.warn("%s (%s): %s", each.problem, each.detail, each.remedy)
+            for finding in check_spellings(self._serving, self._distinct_databases):
+                self._warnings.warn("%s (%s): %s", finding.problem, finding.detail, finding.remedy)
             self._worker.offer(
                 pb.Offer(
                     namespace=self._coordinator.namespace,
@@ -176,8 +176,14 @@ class Participants:
     def _candidates(self, order: pb.Order) -> list[Participant]:
         """Return the connection that joined, else its application's; for AT, else any."""
         serving = self._serving.get(order.resource, {})
-        own = [each for each, client in serving.items() if client.application == order.application]
-        if joined := [each for each in own if serving[each].process == order.process]:
+        own = [
+            participant
+            for participant, client in serving.items()
+            if client.application == order.application
+        ]
+        if joined := [
+            participant for participant in own if serving[participant].process == order.process
+        ]:
             return joined
         found = own or (list(serving) if order.mode == pb.AT else [])
         if found:

@@ -202,7 +202,14 @@ class ClientRequests:
         if skip or payload:
             # Clients leave the report's resource empty.
             seen = await self._coordinator.show(_xid(xid))
-            branch = next((one for one in seen.transaction.branches if one.number == number), None)
+            branch = next(
+                (
+                    candidate
+                    for candidate in seen.transaction.branches
+                    if candidate.number == number
+                ),
+                None,
+            )
             if branch is None:
                 raise NotFoundError(f"transaction {xid} has ended, or has no branch {number}")
             self._check_announced(branch.resource)

@@ -31,7 +31,7 @@ def _advertise(text: str) -> str:
 
 
 def _domains(text: str) -> str:
-    pairs = [each.partition("=") for each in text.split(",") if each.strip()]
+    pairs = [part.partition("=") for part in text.split(",") if part.strip()]
     if not all(pattern.strip() and domain.strip() for pattern, _, domain in pairs):
         raise ValueError
     return ",".join(f"{pattern.strip()}={_name(domain.strip())}" for pattern, _, domain in pairs)
@@ -84,10 +84,10 @@ class SeataSettings(ProtocolSection):
     def allows(self, address: str) -> bool:
         """Whether a client at an IP address may connect."""
         found, networks = address_in(address), filter(None, self.allowed_networks.split(","))
-        return found is not None and any(found in ip_network(each) for each in networks)
+        return found is not None and any(found in ip_network(network) for network in networks)
 
     def domain_of(self, service_group: str) -> str:
         """Return the domain of the first pattern that matches a client's service group."""
-        pairs = (each.partition("=") for each in self.domains.split(",") if each)
+        pairs = (part.partition("=") for part in self.domains.split(",") if part)
         matches = (domain for pattern, _, domain in pairs if fnmatchcase(service_group, pattern))
         return next(matches, DEFAULT_DOMAIN)

@@ -229,7 +229,7 @@ def read_request(body: bytes) -> Request | Merged:
         return _request(type_, reader)
     _, count = reader.read("ih")
     requests = [_request(reader.read("h")[0], reader) for _ in range(count)]
-    if not requests or any(each.type not in _RESPONSE_SHAPES for each in requests):
+    if not requests or any(request.type not in _RESPONSE_SHAPES for request in requests):
         raise RemoteProtocolError("merged requests are empty, or contain a hello")
     return Merged(requests, reader.read("i" * count) if reader.has_more else [])
 
@@ -301,7 +301,7 @@ def success(type_: int, *values: Any) -> bytes:
 def failure(type_: int, code: Code, message: str) -> bytes:
     """Encode a failed response. Clients take one to a commit for success."""
     shape = _RESPONSE_SHAPES[type_]
-    empty = ("" if each == "s" else 0 for each in shape)
+    empty = ("" if type_code == "s" else 0 for type_code in shape)
     return pack(f"hbsb{shape}", type_ + 1, 0, message[:_MESSAGE_CHARS_MAX], code, *empty)
 
 

@@ -34,7 +34,7 @@ class IntervalDelivery:
 
         Return False if its collector has failed meanwhile, so that it may or may not be stored.
         """
-        available = {each.id: each for each in collectors if each.is_available}
+        available = {collector.id: collector for collector in collectors if collector.is_available}
         if not available:
             raise UnavailableError("no telemetry collector is running")
         if self._claimed[0] != report.sequence:

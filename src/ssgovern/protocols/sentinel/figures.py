@@ -35,7 +35,7 @@ class IntervalFigures:
             return
         if (found := _LINE.fullmatch(line)) is None:
             raise InvalidArgumentError("it is not in the format of Sentinel's figures")
-        resource, numbers = found[2], [max(int(each), 0) for each in found[3][1:].split("|")]
+        resource, numbers = found[2], [max(int(part), 0) for part in found[3][1:].split("|")]
         if (
             resource in _NO_RESOURCES
             or not 0 <= int(found[1]) - self._start_ms < limits.INTERVAL_MS
@@ -59,11 +59,11 @@ class IntervalFigures:
 
     def counts(self, application: str, services: Container[str]) -> list[ReportedRule]:
         """Return the sums. A resource that is named after another service counts calls to it."""
-        for name, each in self._counts.items():
+        for name, rule in self._counts.items():
             if url := _URL.match(name):
-                each.callee = url[1] if url[1] in services else url[1].lower()
+                rule.callee = url[1] if url[1] in services else url[1].lower()
             elif name != application and name in services:
-                each.callee = name
+                rule.callee = name
         return list(self._counts.values())
 
     def _name_for(self, resource: str, *, is_blocking: bool) -> str:

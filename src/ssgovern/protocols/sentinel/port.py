@@ -58,13 +58,13 @@ class HeartbeatHandler:
     ) -> None:
         self._backend, self._namespaces, self._reader = context.backend, settings.namespaces, reader
         self._refused = context.audit.refused
-        self._networks = [ip_network(each) for each in settings.allowed_networks.split(",") if each]
+        self._networks = [ip_network(part) for part in settings.allowed_networks.split(",") if part]
 
     async def answer(self, request: Request) -> Response:
         """Answer a heartbeat. Sentinel hides a rejection in a file, so the node logs it too."""
         source = address_in(request.address)
         try:
-            if source is None or not any(source in each for each in self._networks):
+            if source is None or not any(source in network for network in self._networks):
                 raise PermissionDeniedError("its address is not in sentinel.allowed_networks")
             fields = request.query | dict(parse_pairs(request.body))
             self._reader.on_heartbeat(await self._admitted(str(source), fields))
@@ -86,7 +86,7 @@ class HeartbeatHandler:
         async with aclosing(self._candidates(application)) as candidates:
             async for key, instances in candidates:
                 if here := await _at(source, fields.get("hostname", ""), instances):
-                    registered_ms = max(each.registered_at_ms for each in here)
+                    registered_ms = max(instance.registered_at_ms for instance in here)
                     return Heartbeat(key, Address(source, port), ahead_ms, registered_ms)
         raise PermissionDeniedError(
             f"{application} has no instance at {source}: compare the addresses"
@@ -109,12 +109,12 @@ class HeartbeatHandler:
                 else:
                     absent.append((registry, name))
         for registry, name in absent:
-            for each in await registry.services(name, timeout=limits.READ_S):
-                if each.service == name:
+            for service in await registry.services(name, timeout=limits.READ_S):
+                if service.service == name:
                     instances = await registry.get(
-                        name, group=each.group, stale_ok=True, timeout=limits.READ_S
+                        name, group=service.group, stale_ok=True, timeout=limits.READ_S
                     )
-                    yield each.key, instances
+                    yield service.key, instances
 
 
 def _number(fields: dict[str, str], name: str) -> int:
@@ -129,14 +129,16 @@ async def _at(source: str, hostname: str, instances: Sequence[Instance]) -> list
 
     Of the instances that are registered by name, only those named like the sender are looked up.
     """
-    if found := [each for each in instances if str(address_in(each.host)) == source]:
+    if found := [instance for instance in instances if str(address_in(instance.host)) == source]:
         return found
     labels = "localhost", folded(hostname).partition(".")[0]
-    named = [each for each in instances if folded(each.host).partition(".")[0] in labels]
-    for host in dict.fromkeys(each.host for each in named):
+    named = [
+        instance for instance in instances if folded(instance.host).partition(".")[0] in labels
+    ]
+    for host in dict.fromkeys(instance.host for instance in named):
         with suppress(OSError, UnicodeError):
             async with asyncio.timeout(limits.READ_S):
                 rows = await asyncio.get_running_loop().getaddrinfo(host, None)
             if any(row[4][0] == source for row in rows):
-                return [each for each in named if each.host == host]
+                return [instance for instance in named if instance.host == host]
     return []

@@ -106,11 +106,13 @@ class FigureReader:
     def _add(self, beat: Heartbeat) -> _Process:
         now_ms = self._wall_ms()
         self._processes = {
-            address: each
-            for address, each in self._processes.items()
-            if now_ms - each.heard_ms < limits.BEHIND_MS_MAX and address != beat.address
+            address: process
+            for address, process in self._processes.items()
+            if now_ms - process.heard_ms < limits.BEHIND_MS_MAX and address != beat.address
         }
-        beside = [each for at, each in self._processes.items() if at.host == beat.address.host]
+        beside = [
+            process for at, process in self._processes.items() if at.host == beat.address.host
+        ]
         is_full = len(self._processes) >= limits.PROCESSES_MAX
         if is_full or len(beside) >= limits.PROCESSES_AT_ADDRESS_MAX:
             raise OverloadedError("this node reads too many processes: send some to another node")
@@ -124,7 +126,7 @@ class FigureReader:
         elif beat.registered_ms < self._started_ms:
             # It ran during the outage, and may have had calls then even if it has none now.
             unheard_ms = now_ms + _DAY_MS
-        if any(each.beat.service == beat.service for each in beside):
+        if any(process.beat.service == beat.service for process in beside):
             start_ms = now_ms
             self.warn(
                 f"{beat.service.service} has several command ports at {beat.address.host}: if these"
@@ -209,7 +211,7 @@ class FigureReader:
         read_ms, names = self._services.get(namespace, (0, set()))
         if abs(self._wall_ms() - read_ms) >= _SERVICES_FRESH_MS:
             registry = await self._context.backend.cluster_client.registry(namespace)
-            names = {each.service for each in await registry.services()}
+            names = {service.service for service in await registry.services()}
             self._services[namespace] = self._wall_ms(), names
         return names
 

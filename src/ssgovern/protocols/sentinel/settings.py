@@ -12,7 +12,7 @@ from ssgovern.server.node.config.keys import Allowed, ProtocolSection
 
 
 def _namespaces(text: str) -> str:
-    return ",".join(values.namespace(each.strip()) for each in text.split(",") if each.strip())
+    return ",".join(values.namespace(part.strip()) for part in text.split(",") if part.strip())
 
 
 class SentinelSettings(ProtocolSection):

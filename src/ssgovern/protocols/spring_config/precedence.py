@@ -36,7 +36,7 @@ def item_names(applications: Sequence[str], profiles: Sequence[str] = ("",)) -> 
     for profile in reversed(profiles):
         for application in reversed(dict.fromkeys((SHARED, *applications))):
             stem = f"{application}-{profile}" if profile else application
-            yield from (stem + each for each in EXTENSIONS)
+            yield from (stem + extension for extension in EXTENSIONS)
 
 
 def active_profiles(requested: Sequence[str], general: Files) -> list[str]:
@@ -48,7 +48,9 @@ def active_profiles(requested: Sequence[str], general: Files) -> list[str]:
     groups: dict[str, list[str]] = {}
     for name, documents in general.items():
         # Only the client knows its cloud platform.
-        for document in (each for each in reversed(documents) if not each.scope):
+        for document in (
+            spring_document for spring_document in reversed(documents) if not spring_document.scope
+        ):
             waiting += _resolved(name, document.included, general)
             for key, members in document.settings.items():
                 if key.startswith("spring.profiles.group."):
@@ -70,7 +72,7 @@ def property_sources(
         for number, document in reversed(list(enumerate(documents))):
             condition = _resolved(name, document.condition, general)
             try:
-                if condition and not any(holds(each, profiles) for each in condition):
+                if condition and not any(holds(expression, profiles) for expression in condition):
                     continue
             except InvalidArgumentError as error:
                 raise UnservableError(name, error.message) from None
@@ -91,11 +93,13 @@ def property_sources(
 
 def _resolved(item: str, entries: list[str], general: Files) -> list[str]:
     """Replace the placeholders in profile names. The node's own variables are never used."""
-    if not any("${" in each for each in entries):
+    if not any("${" in entry for entry in entries):
         return entries
-    weakest_first = [each.properties for name in reversed([*general]) for each in general[name]]
+    weakest_first = [
+        document.properties for name in reversed([*general]) for document in general[name]
+    ]
     try:
         text = Placeholders({}, weakest_first, secret=True).resolved(",".join(entries))
     except InvalidArgumentError as error:
         raise UnservableError(item, f"in the name of a profile, {error.message}") from None
-    return [each.strip() for each in text.split(",") if each.strip()]
+    return [part.strip() for part in text.split(",") if part.strip()]

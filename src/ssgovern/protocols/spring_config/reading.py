@@ -77,13 +77,13 @@ class EnvironmentReader:
         """Return an environment. Raises `SsGovernError`s and UnservableError."""
         # A caller must not learn which items other applications have, or fill the node's cache.
         for application in query.applications:
-            if not any(self._may_read(query, each) for each in _own_names(application, query)):
+            if not any(self._may_read(query, name) for name in _own_names(application, query)):
                 key = query.key(f"{application}.yml")
                 self._context.access.check(query.caller.principal, READ, *key)
         versions: dict[str, int] = {}
         general = await self._files(query, item_names(query.applications), versions)
         profiles = active_profiles(query.profiles, general)
-        names = (each for each in item_names(query.applications, profiles) if each not in general)
+        names = (name for name in item_names(query.applications, profiles) if name not in general)
         specific = await self._files(query, names, versions)
         return Environment(list(property_sources(specific, general, profiles)), versions)
 
@@ -100,7 +100,7 @@ class EnvironmentReader:
                 f"these names and profiles stand for more than {limits.ITEMS_MAX} items: use fewer",
                 field="profiles",
             )
-        opened = [await self._open(query, each) for each in wanted if is_name(each)]
+        opened = [await self._open(query, item_name) for item_name in wanted if is_name(item_name)]
         identity = identity_of(query.caller, query.applications)
         found = {}
         for item in opened:
@@ -148,7 +148,7 @@ class EnvironmentReader:
 
 def _own_names(application: str, query: EnvironmentQuery) -> Iterable[str]:
     every = item_names([application], [*query.profiles[: limits.ITEMS_MAX], ""])
-    return (each for each in every if each.startswith((f"{application}.", f"{application}-")))
+    return (name for name in every if name.startswith((f"{application}.", f"{application}-")))
 
 
 def is_name(name: str) -> bool:

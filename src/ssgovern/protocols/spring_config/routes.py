@@ -89,7 +89,7 @@ class SpringConfigRoutes:
         caller = request.caller = await self._context.callers.by_header(
             authorization, request.address, is_tls=request.is_tls
         )
-        path = {name: each.replace("(_)", "/") for name, each in request.path.items()}
+        path = {name: value.replace("(_)", "/") for name, value in request.path.items()}
         request.application = path["name"]
         if path["profiles"].endswith((*EXTENSIONS, ".json")):
             return _failure(request, 404, _ONLY_ENVIRONMENTS)
@@ -145,7 +145,7 @@ def _warn(message: str) -> None:
 
 
 def _listed(text: str) -> list[str]:
-    return [each.strip() for each in text.split(",") if each.strip()]
+    return [part.strip() for part in text.split(",") if part.strip()]
 
 
 def _body(
@@ -153,7 +153,7 @@ def _body(
 ) -> object:
     # A client ranks a source higher if its name contains `-PROFILE`, as `shop-prod` would.
     prefix = f"ss-govern:{query.namespace.replace('-', '_')}/"
-    sources = {prefix + each: properties for each, properties in found.sources}
+    sources = {prefix + source_name: properties for source_name, properties in found.sources}
     watch = Watch(
         namespace=query.namespace,
         group=query.group,
@@ -170,7 +170,9 @@ def _body(
         "label": label,
         "version": hashlib.sha256(watch.encode()).hexdigest()[:40],
         "state": state,
-        "propertySources": [{"name": each, "source": source} for each, source in sources.items()],
+        "propertySources": [
+            {"name": source_name, "source": source} for source_name, source in sources.items()
+        ],
     }
 
 

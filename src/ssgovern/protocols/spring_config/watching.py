@@ -83,13 +83,13 @@ class Watchers:
     async def wait(self, request: Request, caller: Caller, state: WatchRequest) -> bool:
         """Return whether an item differs from the loaded version, waiting for that to happen."""
         items = {
-            key: (await self._items.open(caller, key), identity_of(caller, each.applications))
-            for each in state.loaded
-            for key, _ in each.by_key()
+            key: (await self._items.open(caller, key), identity_of(caller, watch.applications))
+            for watch in state.loaded
+            for key, _ in watch.by_key()
         }
         for item, identity in items.values():
             await self._items.stored(item, identity)
-        loaded = [pair for each in state.loaded for pair in each.by_key()]
+        loaded = [pair for watch in state.loaded for pair in watch.by_key()]
         wait_ms = min(state.wait_ms, limits.WATCH_MS)
         id_ = self._list(caller, state, items, wait_ms)
         woken = asyncio.Event()
@@ -136,7 +136,7 @@ class Watchers:
             len(watchers) >= limits.WATCHERS_MAX or next(iter(watchers.values())).until_s < now_s
         ):
             del watchers[next(iter(watchers))]
-        applied = dict(pair for each in state.applied for pair in each.by_key())
+        applied = dict(pair for watch in state.applied for pair in watch.by_key())
         until_s = now_s + (wait_ms + limits.REFRESH_MS) / 1000.0
         watchers[id_] = _Watcher(
             state.name, caller.address, state.rejection, items, applied, until_s
@@ -146,23 +146,23 @@ class Watchers:
     def readers(self) -> Iterator[PortReader]:
         """Yield the applications that follow any item."""
         now_s = asyncio.get_running_loop().time()
-        for each in (each for each in self._watchers.values() if each.until_s >= now_s):
-            topics = list(map(ItemCopy.topic, each.items))
-            yield PortReader(each.name.partition(" (")[0], each.address, "", topics.copy)
+        for watcher in (live for live in self._watchers.values() if live.until_s >= now_s):
+            topics = list(map(ItemCopy.topic, watcher.items))
+            yield PortReader(watcher.name.partition(" (")[0], watcher.address, "", topics.copy)
 
     def followers(self, key: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
         """Yield the applications that follow an item."""
         now_s = asyncio.get_running_loop().time()
-        for id_, each in self._watchers.items():
-            if key not in each.items or each.until_s < now_s:
+        for id_, watcher in self._watchers.items():
+            if key not in watcher.items or watcher.until_s < now_s:
                 continue
-            item, identity = each.items[key]
+            item, identity = watcher.items[key]
             row = applied_pb2.ServiceSubscriber(
                 session_id=id_,
-                client_name=each.name,
-                address=each.address,
+                client_name=watcher.name,
+                address=watcher.address,
                 says=True,
-                version=each.applied.get(key, 0),
+                version=watcher.applied.get(key, 0),
             )
             if row.version == _number(item, identity):
                 position = item.topic.copy_of(key).position
@@ -171,7 +171,7 @@ class Watchers:
                 behind_ms = self._context.item_cache.clock.now() - item.topic.changed_at
                 row.behind_ms, row.rejection = (
                     min(max(1, behind_ms), _BEHIND_MS_MAX),
-                    each.rejection,
+                    watcher.rejection,
                 )
             yield row
 

@@ -37,8 +37,8 @@ _OTHER_OWNER = 1
 _DUBBO_CLASS = "org.apache.dubbo.registry.zookeeper.ZookeeperInstance"
 _SPRING_CLASS = "org.springframework.cloud.zookeeper.discovery.ZookeeperInstance"
 _URI_PARTS = [
-    {"value": each, "variable": each.isalpha()}
-    for each in ("scheme", "://", "address", ":", "port")
+    {"value": part, "variable": part.isalpha()}
+    for part in ("scheme", "://", "address", ":", "port")
 ]
 
 # --- from clients -------------------------------------------------------------------------
@@ -62,7 +62,7 @@ def _read_url(category: str, interface: str, url: bytes) -> tuple[str, model_pb2
         base, _, query = url.decode().partition("?")
         parts = urlsplit(base)
         host, port = parts.hostname, parts.port
-        pairs = dict(each.partition("=")[::2] for each in query.split("&") if each)
+        pairs = dict(part.partition("=")[::2] for part in query.split("&") if part)
         weight = min(max(int(pairs.get("weight", _WEIGHT)), 0), limits.WEIGHT_MAX)
     except ValueError:
         host = None
@@ -150,7 +150,7 @@ def _write_url(service: str, instance: model_pb2.Instance, original: bytes) -> s
     pairs = {key: value for key, value in named.items() if value} | pairs
     protocol, path = pairs.pop("protocol", "dubbo"), pairs.pop("path", interface)
     # Dubbo's URLs have no escapes, so a pair with an ampersand would be read as two.
-    query = "&".join(each for each in map("=".join, sorted(pairs.items())) if "&" not in each)
+    query = "&".join(pair for pair in map("=".join, sorted(pairs.items())) if "&" not in pair)
     return f"{protocol}://{instance_id(instance.host, instance.port)}/{path}?{query}"
 
 

@@ -64,8 +64,8 @@ class _Listing:
     ) -> list[tuple[WatchEvent, str]]:
         """Apply a change of one service; return the events, each with the name of its child."""
         events: list[tuple[WatchEvent, str]] = []
-        changes = [(each.id, write_node(key.service, each)) for each in upserted]
-        for instance_id, written in (*((each.id, None) for each in removed), *changes):
+        changes = [(instance.id, write_node(key.service, instance)) for instance in upserted]
+        for instance_id, written in (*((instance.id, None) for instance in removed), *changes):
             before = self._names.pop((key, instance_id), None)
             if before is not None:
                 del self.by_name[before]
@@ -151,7 +151,9 @@ class InstanceFolders:
             for name in (key.service, *self._interfaces.applications_of(key)):
                 self._context.service_cache.note_reader(self._interfaces.topic, name)
         if len(readable) < len(keys):
-            return with_children([n for n, each in listing.by_name.items() if each.key in readable])
+            return with_children(
+                [n for n, instance in listing.by_name.items() if instance.key in readable]
+            )
         listing.encoded = listing.encoded or with_children(listing.by_name)
         return listing.encoded
 
@@ -179,7 +181,7 @@ class InstanceFolders:
 
     def _shown(self, key: ServiceKey, some: list[model_pb2.Instance]) -> list[model_pb2.Instance]:
         assert self._interfaces is not None, "callers await `ready` first"
-        return [self._interfaces.shown(key, each) for each in some]
+        return [self._interfaces.shown(key, instance) for instance in some]
 
     def _on_overridden(
         self, topic: CachedServices, key: ServiceKey, instances: list[model_pb2.Instance]

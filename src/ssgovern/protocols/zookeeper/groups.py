@@ -66,7 +66,7 @@ class ItemGroup:
         found = {
             name
             for name, items in self.folders().get(key.service, {}).items()
-            if any(self._may_read(caller, key._replace(service=each)) for each in items)
+            if any(self._may_read(caller, key._replace(service=item)) for item in items)
         }
         if self.listing is not None and not key.service:
             derived = filter(is_name, self.listing.digests)

@@ -60,7 +60,7 @@ class _Sources(NamedTuple):
 
     @property
     def topics(self) -> list[_Topic]:
-        return [each.topic for each in (self.item, self.group) if each is not None]
+        return [cached.topic for cached in (self.item, self.group) if cached is not None]
 
     @property
     def children(self) -> set[str]:
@@ -155,7 +155,7 @@ class ItemNodes:
                 return
             events = events_between(before, states)
             if not recursive:
-                own = [each for each in events if each[1] == key.service]
+                own = [entry for entry in events if entry[1] == key.service]
                 has_other_children = (before.keys() ^ states.keys()) - {key.service}
                 events = [(WatchEvent.CHILDREN, key.service), *own] if has_other_children else own
             for event in events:
@@ -227,7 +227,7 @@ class ItemNodes:
                 now = sources.children
             except UnauthenticatedError:
                 now = names
-            if any(each.watch.error for each in topics):
+            if any(topic.watch.error for topic in topics):
                 # The client reads again, which renews the subscription or reports the error.
                 watcher.fire(WatchEvent.CHILDREN if lists else changed, path)
             elif not (sources.stored or now or is_derived or not sources.key.service):

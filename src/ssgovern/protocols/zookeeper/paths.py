@@ -78,7 +78,7 @@ class Layout:
         self._config = settings.config_root
         self._cached_place = lru_cache(_CACHED_PLACES_MAX)(self._place)
         self._fixed: dict[str, tuple[str, ...]] = {}
-        leaves = (f"{self.dubbo}/{each}" for each in ("config/dubbo", *_ITEM_GROUPS))
+        leaves = (f"{self.dubbo}/{folder}" for folder in ("config/dubbo", *_ITEM_GROUPS))
         # Curator watches /zookeeper/config, and would take server addresses from its content.
         for leaf in (*leaves, self.services, self._config, "/zookeeper/config"):
             path = leaf

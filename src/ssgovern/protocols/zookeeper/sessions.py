@@ -137,10 +137,10 @@ class ClientSession:
                 entry[at : at + _DIGEST_BYTES] for at in range(0, _ENTRY_BYTES, _DIGEST_BYTES)
             )
             names = [
-                self._lease(copy.key, each.id, path)
+                self._lease(copy.key, document.id, path)
                 for copy in copies.get(service, ())
-                for each in copy.documents
-                if _name_digest(each.id) == instance
+                for document in copy.documents
+                if _name_digest(document.id) == instance
             ]
             if len(names) != 1:
                 return False
@@ -191,7 +191,7 @@ class ClientSession:
                     return
             names = [] if keeps_instances else list(self._owned)
             names += [] if found is None else [self._record]
-            await write_all([partial(self._remove, each, is_lost=is_lost) for each in names])
+            await write_all([partial(self._remove, name, is_lost=is_lost) for name in names])
 
     async def _remove(self, name: LeaseName, *, is_lost: bool) -> None:
         await self._writer.deregister(self._node, name, is_lost=is_lost)

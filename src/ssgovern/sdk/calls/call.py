@@ -410,7 +410,7 @@ class GovernedCall(LimitedRequest):
         to new instances.
         """
         self._routes = routes = self._target.routes
-        return next((each for each in routes if each.matches(self._facts)), None)
+        return next((route for route in routes if route.matches(self._facts)), None)
 
     def _pass_breakers(self, now_s: float) -> bool:
         facts = self._facts
@@ -523,7 +523,7 @@ class GovernedCall(LimitedRequest):
     def mirror_headers(self) -> list[tuple[str, str]]:
         """Return the headers for the copy of this request that is sent to `mirror`."""
         # A copy that joined the transaction would be committed with it.
-        headers = (each for each in self.headers() if each[0] not in contexts.XID_HEADERS)
+        headers = (header for header in self.headers() if header[0] not in contexts.XID_HEADERS)
         return [*headers, ("ssg-mirror", "1")]
 
     def traced_elsewhere(self) -> None:
@@ -773,10 +773,10 @@ class GovernedCall(LimitedRequest):
         if self.upstream.instance.healthy and not (group.rule.fallback or group.rule.answer):
             return
         pool = target.select(self._facts, self._destination, self._plan, group, now_s).pool
-        for each in () if isinstance(pool, CallRefusal) else pool.upstreams:
-            circuit = group.circuits.get(each.id)
-            is_failing = each is self.upstream or (circuit is not None and circuit.is_failing)
-            if each.instance.healthy and not is_failing:
+        for upstream in () if isinstance(pool, CallRefusal) else pool.upstreams:
+            circuit = group.circuits.get(upstream.id)
+            is_failing = upstream is self.upstream or (circuit is not None and circuit.is_failing)
+            if upstream.instance.healthy and not is_failing:
                 return
         refusal = target.with_fallback(CallRefusal("empty", target.name), self._facts)
         if refusal.fallback or refusal.answer:
@@ -866,7 +866,7 @@ class GovernedCall(LimitedRequest):
         found = self._retry_candidates(now_s, (*self._tried, self.upstream.id))
         if isinstance(found, CallRefusal) or self.upstream in found:
             return self._retry_after_s
-        return min(each.rests_until_s for each in found) - now_s
+        return min(upstream.rests_until_s for upstream in found) - now_s
 
     def _has_untried(self, now_s: float) -> bool:
         tried = (*self._tried, self.upstream.id)
@@ -891,15 +891,15 @@ class GovernedCall(LimitedRequest):
         pool = target.select(self._facts, self._destination, self._plan, group, now_s).pool
         if isinstance(pool, CallRefusal):
             return pool
-        others = [each for each in pool.upstreams if each.id not in tried]
+        others = [upstream for upstream in pool.upstreams if upstream.id not in tried]
         if not others and self._error:
             lanes = target.lanes_for(self._facts)
             wider = lanes.candidates(lane, self._destination, {*tried, *group.opened})
             if not isinstance(wider, CallRefusal):
-                others = [each for each in wider if each.id not in tried]
+                others = [upstream for upstream in wider if upstream.id not in tried]
                 target.maybe_warn_of_lanes(lane, self._destination, others, now_s)
         found = others or pool.upstreams
-        return [each for each in found if each.rests_until_s <= now_s] or found
+        return [upstream for upstream in found if upstream.rests_until_s <= now_s] or found
 
     # --- counts and spans ------------------------------------------------------------------
 

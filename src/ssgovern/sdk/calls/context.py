@@ -396,7 +396,7 @@ def _decoded_caller(header: str) -> str:
 def read_labels(header: str) -> Mapping[str, str]:
     """Return the labels in an `ssg-labels` header."""
     pairs = _passable(header, rule_limits.CALLER_HEADER_CHARS_MAX).split(",")
-    return {unquote(k): unquote(v) for k, _, v in (each.partition("=") for each in pairs) if k}
+    return {unquote(k): unquote(v) for k, _, v in (pair.partition("=") for pair in pairs) if k}
 
 
 def write_labels(labels: Mapping[str, str], names: tuple[str, ...]) -> str:

@@ -53,7 +53,7 @@ def fallback_names() -> list[str]:
 
 def missing_fallbacks(document: RuleDocument) -> str:
     """Describe the fallbacks that a document names and this program lacks; empty if none."""
-    named = (each.fallback for each in document.rules if isinstance(each, BreakerRule | SwitchRule))
+    named = (rule.fallback for rule in document.rules if isinstance(rule, BreakerRule | SwitchRule))
     missing = {name: None for name in named if name and name not in _registered}
     if not missing:
         return ""

@@ -295,11 +295,11 @@ class Governor:
 
     def served_labels(self) -> list[Mapping[str, str]]:
         """Return the labels of each service that this process has been declared to be."""
-        return [each.labels for each in list(self._identities.values())]
+        return [identity.labels for identity in list(self._identities.values())]
 
     def lane_rules(self) -> list[LaneRule]:
         """Return the lanes that the guards know."""
-        return [lane for each in list(self.guards.values()) for lane in each.rules.lanes]
+        return [lane for guard in list(self.guards.values()) for lane in guard.rules.lanes]
 
     def _add_guard(self, service: str, group: str) -> ServiceGuard:
         check_name("service", service)

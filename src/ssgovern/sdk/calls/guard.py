@@ -83,7 +83,9 @@ class ServiceGuard:
     def set_rules(self, rules: RuleSet, shared: SharedLimiters = RateLimiter) -> None:
         """Obey these rules from the next request on."""
         own = [rule for rule in rules.limits if rule.at == "callee"]
-        entrances = tuple(each for each in plan_entrances(rules.lanes) if each.at(self.name))
+        entrances = tuple(
+            entrance for entrance in plan_entrances(rules.lanes) if entrance.at(self.name)
+        )
         with self.runtime.lock:
             self.limits = plan_limits(self.name, own, self.limits, self.runtime, shared)
             self.rules, self.entrances, self.key_names = rules, entrances, key_names(own)

@@ -72,13 +72,13 @@ def plan_entrances(lanes: Sequence[model.LaneRule]) -> tuple[EntrancePlan, ...]:
     return tuple(
         EntrancePlan(
             lane.name,
-            compile_patterns(each.at),
-            compile_match(each.match),
-            each.share,
-            compile_key(each.sticky) if each.sticky else None,
+            compile_patterns(entrance.at),
+            compile_match(entrance.match),
+            entrance.share,
+            compile_key(entrance.sticky) if entrance.sticky else None,
         )
         for lane in lanes
-        for each in lane.enter
+        for entrance in lane.enter
     )
 
 
@@ -258,7 +258,9 @@ def plan_limits(
     """
     kept = {_counter_identity(plan.rule): plan for plan in before}
     plans = []
-    for rule in sorted(rules, key=lambda each: (each.rate is not None, each.adaptive is not None)):
+    for rule in sorted(
+        rules, key=lambda limit_rule: (limit_rule.rate is not None, limit_rule.adaptive is not None)
+    ):
         plan = kept.pop(_counter_identity(rule), None)
         if plan is not None:
             plan.limiter.configure(rule)

@@ -270,7 +270,7 @@ class CallTarget:
             self.name, self.upstreams.values(), self.rules.lanes
         )
         if not self.is_outside and len(web := for_http(self.instances)) < len(self.instances):
-            upstreams = (self.upstreams[each.id] for each in web)
+            upstreams = (self.upstreams[instance.id] for instance in web)
             self._http_lanes = LaneMap(self.name, upstreams, self.rules.lanes)
         available = [instance.id for instance in self.instances if instance.available]
         for group in (*self.ejections, self.default_ejection):
@@ -289,7 +289,7 @@ class CallTarget:
             self.plain_statuses: frozenset[int] = frozenset()
             return
         retried = [plan.retry_statuses for plan in (*self.calls, self.default_call)]
-        self.plain_statuses = _ACCEPTED.difference(*retried, *(each.statuses for each in groups))
+        self.plain_statuses = _ACCEPTED.difference(*retried, *(group.statuses for group in groups))
 
     def _on_transition(self, circuit: Circuit, reason: str) -> None:
         self._find_plain_statuses()
@@ -390,9 +390,9 @@ class CallTarget:
         if isinstance(found, CallRefusal):
             return Selection(found, ejected, owner_of, inf)
         self.maybe_warn_of_lanes(lane, destination, found, now_s)
-        resting_s = [each.rests_until_s for each in found if each.rests_until_s > now_s]
+        resting_s = [upstream.rests_until_s for upstream in found if upstream.rests_until_s > now_s]
         if len(resting_s) * 2 <= len(found):
             # With more at rest, the few others would be overloaded in turn.
-            found = [each for each in found if each.rests_until_s <= now_s]
+            found = [upstream for upstream in found if upstream.rests_until_s <= now_s]
         pool = self.pool_of(found, plan, now_s)
         return Selection(pool, ejected, owner_of, min([pool.fresh_until_s, *resting_s]))

@@ -90,7 +90,7 @@ class UnknownNames:
                 # The list omits a service that the client may not read; this raises for it.
                 await registry.get(name.service, group=name.group, timeout=PATIENCE_S)
                 listed = await registry.services(timeout=PATIENCE_S)
-                text = unknown_text(name, registry.namespace, (each.key for each in listed))
+                text = unknown_text(name, registry.namespace, (service.key for service in listed))
         except PermissionDeniedError as error:
             text, is_new = _unanswered(name, error.message), watches.note_refusal(error.message)
         except SsGovernError as error:
@@ -111,7 +111,9 @@ def unknown_text(name: CalledName, namespace: str, known: Iterable[ServiceKey]) 
     spellings = get_close_matches(name.service.lower(), by_spelling, _SIMILAR_MAX, cutoff=0.7)
     if "." in name.service and (first := name.service.partition(".")[0]) in by_spelling:
         spellings = list(dict.fromkeys([first, *spellings]))
-    similar = [_written(key) for each in spellings for key in by_spelling[each]][:_SIMILAR_MAX]
+    similar = [_written(key) for spelling in spellings for key in by_spelling[spelling]][
+        :_SIMILAR_MAX
+    ]
     if not similar and name.form != "label":
         return ""
     text = (

@@ -16,7 +16,7 @@ def shared_counter(rule: LimitRule, facts: RequestFacts, *, has_no_proxies: bool
     """Say why a limit with `by` counts a request with those of other users, or return ""."""
     may_be_proxied = "ip" in rule.by and rule.at == "callee" and not has_no_proxies
     if may_be_proxied and (forwarded := facts.header("x-forwarded-for")):
-        hops = (address_in(each.strip()) for each in reversed(forwarded.rsplit(",", _HOPS_MAX)))
+        hops = (address_in(part.strip()) for part in reversed(forwarded.rsplit(",", _HOPS_MAX)))
         if address_in(facts.ip) not in hops:
             return (
                 f"limit {rule.id} has one counter for all users behind "

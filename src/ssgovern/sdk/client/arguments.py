@@ -74,11 +74,11 @@ def pairs(name: str, value: object) -> dict[str, str]:
         return {}
     if not isinstance(value, Mapping):
         raise _refusal(name, value, "it has to be a dict of strings")
-    for key, each in value.items():
+    for key, element in value.items():
         if not isinstance(key, str):
             raise _refusal(name, key, "its keys have to be text")
-        if not isinstance(each, str):
-            raise _refusal(f"{name}[{key!r}]", each, f"write it as text: {_as_text(each)!r}")
+        if not isinstance(element, str):
+            raise _refusal(f"{name}[{key!r}]", element, f"write it as text: {_as_text(element)!r}")
     return dict(value)
 
 
@@ -86,7 +86,7 @@ def texts(name: str, value: object) -> list[str]:
     """Return a list of strings. A bare string is rejected: it would be split into characters."""
     if isinstance(value, str | bytes) or not isinstance(value, Iterable):
         raise _refusal(name, value, "it has to be a list of strings")
-    return [text(f"{name}[{index}]", each) for index, each in enumerate(value)]
+    return [text(f"{name}[{index}]", element) for index, element in enumerate(value)]
 
 
 def choice[E: Enum](name: str, kind: type[E], value: object) -> E:
@@ -105,11 +105,11 @@ def instances(name: str, value: object) -> list[tuple[str, Instance]]:
     if isinstance(value, str | bytes) or not isinstance(value, Iterable):
         raise _refusal(name, value, "it has to be a list of pairs (service, Instance)")
     found = list(value)
-    for index, each in enumerate(found):
+    for index, pair in enumerate(found):
         if not (
-            isinstance(each, tuple | list) and len(each) == 2 and isinstance(each[1], Instance)
+            isinstance(pair, tuple | list) and len(pair) == 2 and isinstance(pair[1], Instance)
         ):
-            raise _refusal(f"{name}[{index}]", each, "it has to be a pair (service, Instance)")
+            raise _refusal(f"{name}[{index}]", pair, "it has to be a pair (service, Instance)")
     return found
 
 
@@ -117,7 +117,7 @@ def checks(name: str, value: object) -> tuple[HealthCheck, ...]:
     """Return a tuple of health checks."""
     if isinstance(value, Iterable) and not isinstance(value, str | bytes):
         found = tuple(value)
-        if all(isinstance(each, HealthCheck) for each in found):
+        if all(isinstance(check, HealthCheck) for check in found):
             return found
     raise _refusal(name, value, "it has to be a list of HealthCheck, such as [HealthCheck.tcp()]")
 

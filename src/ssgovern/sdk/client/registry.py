@@ -440,9 +440,9 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
             else Registration(self, key, replace(instance, revision=outcome), outcome)
             for (key, instance), outcome in zip(wanted, outcomes, strict=True)
         ]
-        for each in map(found.__getitem__, chosen):
-            if isinstance(each, Registration):
-                self._own_host.follow(each)
+        for outcome in map(found.__getitem__, chosen):
+            if isinstance(outcome, Registration):
+                self._own_host.follow(outcome)
         self._warn_of_loopback(wanted)
         return found
 
@@ -806,7 +806,7 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         async def read() -> Instance | None:
             left_s = max(0.0, deadline() - asyncio.get_running_loop().time())
             instances = await self.get(key.service, group=key.group, timeout=left_s)
-            return next((each for each in instances if each.id == instance_id), None)
+            return next((instance for instance in instances if instance.id == instance_id), None)
 
         return DrainSteps(update, wait, pause, remove, read)
 

@@ -58,8 +58,8 @@ class Approving:
             lambda line: key_from_wire(line.item),
             timeout=timeout,
         )
-        found.sort(key=lambda each: (key_from_wire(each.item), each.version.proposal))
-        return [proposal_from_wire(each) for each in found]
+        found.sort(key=lambda proposal: (key_from_wire(proposal.item), proposal.version.proposal))
+        return [proposal_from_wire(proposal) for proposal in found]
 
     async def proposal(
         self,

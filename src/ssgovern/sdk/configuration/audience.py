@@ -25,7 +25,7 @@ class AudienceIdentity(NamedTuple):
 def is_in(audience: Audience, identity: AudienceIdentity, item: str) -> bool:
     """Whether a program is in an audience."""
     # A program that lists show as `orders (run)` is also one of the service `orders`.
-    services = (each.partition(" (")[0] for each in identity.names)
+    services = (name.partition(" (")[0] for name in identity.names)
     if audience.names and {identity.key, *identity.names, *services}.isdisjoint(audience.names):
         return False
     if audience.zones and identity.zone not in audience.zones:

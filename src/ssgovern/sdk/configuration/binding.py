@@ -62,15 +62,15 @@ class Binder:
         """Bind a value that the document gives in several `parts`, as dotted keys do."""
         if kind.form == "record":
             # The tag of a mapping names a class, and the model has its own.
-            parts = [_untagged(each) for each in parts]
-        parts = [each for each in parts if each is not EMPTY] or [EMPTY]
-        if all(isinstance(each, dict) for each in parts):
-            entries = [entry for each in parts for entry in each.items()]
+            parts = [_untagged(part) for part in parts]
+        parts = [part for part in parts if part is not EMPTY] or [EMPTY]
+        if all(isinstance(part, dict) for part in parts):
+            entries = [entry for part in parts for entry in part.items()]
             return self._section(entries, kind, path)
-        if any(each != parts[0] for each in parts[1:]):
+        if any(part != parts[0] for part in parts[1:]):
             raise fault_at(path, "it is set twice, in different spellings: remove one")
         if isinstance(parts[0], list) and kind.form in ("list", "tuple"):
-            return self._list([[each] for each in parts[0]], kind, path)
+            return self._list([[part] for part in parts[0]], kind, path)
         return parts[0]
 
     def _section(self, entries: list[tuple[Any, Any]], kind: Kind, path: str) -> Any:
@@ -80,7 +80,7 @@ class Binder:
         indexed = [_BRACKETED.fullmatch(str(key)) for key, _ in entries]
         if (
             entries
-            and all(each and each[1].isdecimal() for each in indexed)
+            and all(match and match[1].isdecimal() for match in indexed)
             and kind.form != "mapping"
         ):
             for found, (_, value) in zip(filter(None, indexed), entries, strict=True):
@@ -125,7 +125,10 @@ class Binder:
         unset = [] if kind.has_reader else [name for name in kind.fields if name not in groups]
         for key, value in undeclared:
             self._add_unknown(
-                key, kind, path, [it for it in unset if _is_typo(key, value, it, kind)]
+                key,
+                kind,
+                path,
+                [candidate for candidate in unset if _is_typo(key, value, candidate, kind)],
             )
         return extra | {
             name: self._bound(parts, kind.field(name), child_path(path, name))
@@ -177,7 +180,7 @@ def _nested(rest: str | None, value: Any) -> Any:
 
 def _is_leaf(kind: Kind) -> bool:
     if kind.form == "union":
-        return all(_is_leaf(kind_of(each)) for each in kind.args)
+        return all(_is_leaf(kind_of(argument)) for argument in kind.args)
     return kind.form in ("scalar", "literal")
 
 
@@ -213,5 +216,5 @@ def _split_key(key: Any, value: Any, inner: Kind) -> tuple[Any, str]:
     ):
         return key, ""
     names, splits = _names_of(inner), list(_splits(key))[1:]
-    fitting = (each for each in splits if relaxed(_STEP.split(each[1])[0]) in names)
+    fitting = (split for split in splits if relaxed(_STEP.split(split[1])[0]) in names)
     return next(fitting, splits[0] if splits else (key, ""))

@@ -320,10 +320,10 @@ class Configuration(Approving, ReleaseCalls):
             )
 
         def lines(page: pb.ListConfigResponse) -> Iterator[ConfigItem]:
-            for each in page.items:
-                version = version_from_wire(each.version)
-                found = each.found_line, each.found_text, each.left_out
-                yield ConfigItem(each.item.service, version, each.trial, *found)
+            for item in page.items:
+                version = version_from_wire(item.version)
+                found = item.found_line, item.found_text, item.left_out
+                yield ConfigItem(item.item.service, version, item.trial, *found)
 
         return await self._client.ask_for_all(
             "list",
@@ -429,7 +429,7 @@ class Configuration(Approving, ReleaseCalls):
         self, release: ConfigRelease, *, group: str = DEFAULT_GROUP
     ) -> tuple[ChangeWarning, ...]:
         """Return the warnings about the changes that a release has made."""
-        changed = (each for each in release.members if each.version != each.before)
+        changed = (member for member in release.members if member.version != member.before)
         return await self.review_versions(reviewed(group, e.item, e.version) for e in changed)
 
     async def review_versions(

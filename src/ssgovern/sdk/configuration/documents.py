@@ -119,26 +119,26 @@ def release_from_wire(message: pb.ConfigRelease) -> ConfigRelease:
     """Convert a protobuf message to a `ConfigRelease`."""
     members = (
         ConfigMember(
-            each.item,
-            each.version,
-            each.before,
-            each.deleted,
-            LogPosition(each.epoch, each.revision),
+            member.item,
+            member.version,
+            member.before,
+            member.deleted,
+            LogPosition(member.epoch, member.revision),
         )
-        for each in message.members
+        for member in message.members
     )
     return ConfigRelease(message.name, tuple(members))
 
 
 def _release_to_wire(release: ConfigRelease) -> pb.ConfigRelease:
     message = pb.ConfigRelease(name=release.name)
-    for each in release.members:
-        epoch, revision = each.prepared_at
+    for member in release.members:
+        epoch, revision = member.prepared_at
         message.members.add(
-            item=each.item,
-            version=each.version,
-            before=each.before,
-            deleted=each.deleted,
+            item=member.item,
+            version=member.version,
+            before=member.before,
+            deleted=member.deleted,
             epoch=epoch,
             revision=revision,
         )

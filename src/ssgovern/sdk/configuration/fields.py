@@ -21,7 +21,7 @@ from ssgovern.sdk.configuration.tree import Unconverted
 _WRAPPERS = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
 _READERS = ("BeforeValidator", "PlainValidator", "WrapValidator", "Json")
 _LISTS: dict[Any, type] = {
-    **{each: each for each in (list, tuple, set, frozenset, collections.deque)},
+    **{container: container for container in (list, tuple, set, frozenset, collections.deque)},
     **dict.fromkeys((abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable), list),
     **dict.fromkeys((abc.Set, abc.MutableSet), set),
 }
@@ -76,7 +76,7 @@ def kind_of(hint: Any) -> Kind:
         kind = kind_of(args[0])
         return kind._replace(has_reader=kind.has_reader or _has_reader(args[1:]))
     if origin in (typing.Union, types.UnionType):
-        members = tuple(each for each in args if each is not types.NoneType)
+        members = tuple(argument for argument in args if argument is not types.NoneType)
         kind = kind_of(members[0]) if len(members) == 1 else Kind("union", args=members)
         return kind._replace(is_optional=kind.is_optional or len(members) < len(args))
     if origin is Literal:
@@ -98,7 +98,7 @@ def kind_of(hint: Any) -> Kind:
         return kind._replace(args=args or kind.args)
     bound = dict(zip(getattr(origin, "__parameters__", ()), args, strict=False))
     fields = {
-        key: each._replace(hint=_bound(each.hint, bound)) for key, each in kind.fields.items()
+        key: field._replace(hint=_bound(field.hint, bound)) for key, field in kind.fields.items()
     }
     return kind._replace(fields=fields, model=hint)
 
@@ -108,12 +108,12 @@ def _bound(hint: Any, bound: Mapping[Any, Any]) -> Any:
     if isinstance(hint, TypeVar):
         return bound.get(hint, hint)
     if get_origin(hint) and (parameters := getattr(hint, "__parameters__", ())):
-        return hint[tuple(bound.get(each, each) for each in parameters)]
+        return hint[tuple(bound.get(parameter, parameter) for parameter in parameters)]
     return hint
 
 
 def _has_reader(metadata: abc.Iterable[Any]) -> bool:
-    return any(type(each).__name__ in _READERS for each in metadata)
+    return any(type(annotation).__name__ in _READERS for annotation in metadata)
 
 
 @functools.lru_cache(512)
@@ -148,10 +148,10 @@ def _of_class(class_: Any) -> Kind:
 
 def _dataclass_fields(class_: Any) -> Iterator[tuple[str, Field]]:
     hints = get_type_hints(class_, include_extras=True)
-    for name, each in class_.__dataclass_fields__.items():
+    for name, field in class_.__dataclass_fields__.items():
         hint = hints[name]
-        if each.init and typing.ClassVar not in (hint, get_origin(hint)):
-            yield name, Field(hint, each.default is each.default_factory is dataclasses.MISSING)
+        if field.init and typing.ClassVar not in (hint, get_origin(hint)):
+            yield name, Field(hint, field.default is field.default_factory is dataclasses.MISSING)
 
 
 def _annotated_fields(class_: Any) -> Iterator[tuple[str, Field]]:
@@ -169,31 +169,35 @@ def _of_pydantic(class_: Any) -> Kind:
     if not class_.__pydantic_complete__ and hasattr(class_, "model_rebuild"):
         class_.model_rebuild()
     decorators = class_.__pydantic_decorators__
-    has_reader = any(each.info.mode != "after" for each in decorators.model_validators.values())
+    has_reader = any(
+        validator.info.mode != "after" for validator in decorators.model_validators.values()
+    )
     read = {
         name
-        for each in decorators.field_validators.values()
-        if each.info.mode != "after"
-        for name in each.info.fields
+        for validator in decorators.field_validators.values()
+        if validator.info.mode != "after"
+        for name in validator.info.fields
     } | {
         name
-        for each in decorators.validators.values()
-        if each.info.pre
-        for name in each.info.fields
+        for validator in decorators.validators.values()
+        if validator.info.pre
+        for name in validator.info.fields
     }
     config = getattr(class_, "model_config", None) or getattr(class_, "__pydantic_config__", {})
     fields: dict[str, Field] = {}
-    for name, each in (getattr(class_, "__pydantic_fields__", None) or class_.model_fields).items():
-        reads = bool(read & {name, "*"}) or _has_reader(each.metadata)
-        alias = each.validation_alias if config.get("validate_by_alias", True) else None
+    for name, field_info in (
+        getattr(class_, "__pydantic_fields__", None) or class_.model_fields
+    ).items():
+        reads = bool(read & {name, "*"}) or _has_reader(field_info.metadata)
+        alias = field_info.validation_alias if config.get("validate_by_alias", True) else None
         choices = getattr(alias, "choices", [alias or name])
         paths = [getattr(choice, "path", [choice]) for choice in choices]
         fields |= {path[0]: Field(Any, is_required=False) for path in paths if len(path) > 1}
         if keys := [path[0] for path in paths if len(path) == 1]:
-            is_required = each.is_required() and len(keys) == len(paths)
+            is_required = field_info.is_required() and len(keys) == len(paths)
             # A `.env` file that became an item still has the prefix of its settings class.
             aliases = (*keys[1:], name, config.get("env_prefix", "") + name)
-            fields[keys[0]] = Field(each.annotation, is_required, aliases, reads)
+            fields[keys[0]] = Field(field_info.annotation, is_required, aliases, reads)
     if getattr(class_, "__pydantic_root_model__", False):
         root = fields["root"]
         kind = kind_of(root.hint)
@@ -210,8 +214,8 @@ def _of_pydantic(class_: Any) -> Kind:
 def _of_msgspec(class_: Any) -> Kind:
     config = class_.__struct_config__
     fields = {
-        each.encode_name: Field(each.type, each.required, (each.name,))
-        for each in sys.modules["msgspec"].structs.fields(class_)
+        field.encode_name: Field(field.type, field.required, (field.name,))
+        for field in sys.modules["msgspec"].structs.fields(class_)
     }
     if config.tag_field is not None:
         fields[config.tag_field] = Field(Literal[config.tag], is_required=False)
@@ -227,7 +231,7 @@ def validator_of(kind: Kind, convert: Callable[[Any, Any], Any]) -> Callable[[An
     library = sys.modules[kind.library]
     if kind.library == "msgspec":
         return lambda value: library.convert(
-            value, kind.model, strict=False, dec_hook=lambda hint, each: convert(each, hint)
+            value, kind.model, strict=False, dec_hook=lambda hint, raw: convert(raw, hint)
         )
     validate: Callable[[Any], Any] | None = getattr(kind.model, "model_validate", None)
     return validate or library.TypeAdapter(kind.model).validate_python

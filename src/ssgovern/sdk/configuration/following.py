@@ -181,7 +181,7 @@ class ItemFollower:
         for watch in opened:
             self._watches.release(watch, self)
             for view in watch.views.values():
-                view.users = tuple(each for each in view.users if each != self.usage)
+                view.users = tuple(usage for usage in view.users if usage != self.usage)
                 self._watches.report_again(view.key)
 
     def report(self, names: Iterable[str]) -> None:
@@ -295,7 +295,9 @@ class ItemFollower:
         if pushed is not None and pushed.version.content is None:
             revision = pushed.version.revision
             with_content = [
-                each for each in (fetched, self._newest(name)) if each and each.revision == revision
+                config_version
+                for config_version in (fetched, self._newest(name))
+                if config_version and config_version.revision == revision
             ]
             if not with_content:
                 self._unfetched[name] = view
@@ -315,11 +317,11 @@ class ItemFollower:
         the trial's audience, and otherwise the regular version.
         """
         present: _Pushed | None = None
-        for each in map(_Pushed._make, versions_in(documents)):
-            if each.version.audience is None:
-                present = each
-            elif (self._is_in_trial or self._is_in_audience)(name, each.version):
-                return each
+        for push in map(_Pushed._make, versions_in(documents)):
+            if push.version.audience is None:
+                present = push
+            elif (self._is_in_trial or self._is_in_audience)(name, push.version):
+                return push
         return present
 
     def _is_in_audience(self, name: str, trial: ConfigVersion) -> bool:
@@ -420,7 +422,7 @@ class ItemFollower:
     def _view_of(self, name: str) -> TopicView[ReceivedDocument] | None:
         target = self.targets[0]
         key = ServiceKey(target.namespace, target.group, name)
-        return next((each.views[key] for each in self._opened if key in each.views), None)
+        return next((watch.views[key] for watch in self._opened if key in watch.views), None)
 
     async def _fetch_all(self) -> None:
         """Fetch all content that was not pushed. Newer versions may arrive meanwhile."""
@@ -447,7 +449,7 @@ class ItemFollower:
         try:
             version = await self._fetch(name, pushed.version.version)
         except PermissionDeniedError:
-            is_prefix = any(isinstance(each, Pattern) for each in self.targets)
+            is_prefix = any(isinstance(target, Pattern) for target in self.targets)
             if not (self._is_open or is_prefix):
                 raise
             # This program may not read the secret. Continue with the version's metadata only, so

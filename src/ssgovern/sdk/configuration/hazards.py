@@ -97,7 +97,9 @@ async def in_safe_order[T](changes: Iterable[T], make: Callable[[T], Awaitable[o
     """Make changes one by one, postponing each that is harmful only until the others are made."""
     pending = [*changes]
     while pending:
-        refused = [(it, error) for it in pending if (error := await refusal_of(make(it)))]
+        refused = [
+            (change, error) for change in pending if (error := await refusal_of(make(change)))
+        ]
         if len(refused) == len(pending):
             raise refused[0][1]
         pending = [change for change, _ in refused]

@@ -69,7 +69,7 @@ class _Layer:
         parsed = None if version is None else reader.parse(self.topic.service, version)
         # A file that is empty or has only comments is an empty layer.
         documents = [] if parsed is None else parsed.documents
-        if is_series(documents) or not all(isinstance(each, dict) for each in documents):
+        if is_series(documents) or not all(isinstance(document, dict) for document in documents):
             raise InvalidArgumentError("expected a mapping", field="content")
         self.parsed = parsed
 
@@ -132,7 +132,7 @@ class ConfigLayers[T](LiveValue):
     @property
     def fault(self) -> str:
         """The error that keeps the newest versions from being used; empty if there is none."""
-        faults = (f"{each.topic.service}: {each.fault}" for each in self._layers if each.fault)
+        faults = (f"{layer.topic.service}: {layer.fault}" for layer in self._layers if layer.fault)
         return next(faults, self._fault)
 
     @property
@@ -152,7 +152,7 @@ class ConfigLayers[T](LiveValue):
         ]
         if not found:
             raise NotFoundError(f"no item sets {path}", name=path)
-        layer = max(found, key=lambda each: each[:3])[3]
+        layer = max(found, key=lambda entry: entry[:3])[3]
         origin = Origin(layer.topic.service, layer.version)
         origin.group, origin.scope = split_group(layer.topic.group)[1], layer.scope
         return origin
@@ -186,7 +186,7 @@ class ConfigLayers[T](LiveValue):
 
     def _merge_layers(self) -> T:
         """Return the merged value and mark its layers as in use. Raises InvalidArgumentError."""
-        parsed = [each.parsed for each in self._layers if each.parsed is not None]
+        parsed = [candidate.parsed for candidate in self._layers if candidate.parsed is not None]
         value, trees = self._reader.merge(parsed)
         for layer in self._layers:
             layer.tree = None if layer.parsed is None else trees.pop(0)

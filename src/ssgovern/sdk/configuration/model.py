@@ -132,7 +132,7 @@ class Converter:
     def _can_be_empty(self, kind: Kind) -> bool:
         """Whether empty text is a value of a type. If not, it means None, as in `timeout=`."""
         if kind.form == "union":
-            return any(self._can_be_empty(kind_of(each)) for each in kind.args)
+            return any(self._can_be_empty(kind_of(argument)) for argument in kind.args)
         if kind.form == "literal":
             return "" in kind.args
         if kind.form != "scalar":
@@ -144,7 +144,7 @@ class Converter:
                 return False
             return True
         if issubclass(kind.type, enum.Enum):
-            return any(each.value == "" for each in kind.type)
+            return any(option.value == "" for option in kind.type)
         return issubclass(kind.type, (str, bytes))
 
     def _list(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
@@ -156,8 +156,8 @@ class Converter:
             raise MismatchError(f"a list of {len(kind.args)} values")
         kinds = list(map(kind_of, kind.args)) if kind.form == "tuple" else [kind_of(kind.args[0])]
         values = [
-            self._child(each, kinds[number % len(kinds)], f"{path}[{number}]", mode)
-            for number, each in enumerate(tree)
+            self._child(child, kinds[number % len(kinds)], f"{path}[{number}]", mode)
+            for number, child in enumerate(tree)
         ]
         if mode is not _Mode.BUILD:
             return values
@@ -168,11 +168,11 @@ class Converter:
             raise MismatchError("a mapping")
         keys, inner = map(kind_of, kind.args)
         values = kind.type()
-        for typed, each in tree.items():
+        for typed, child in tree.items():
             here = child_path(path, self.binder.shown(typed))
             if (key := self._child(typed, keys, here, mode)) in values:
                 raise fault_at(here, "it is set twice, in different spellings: remove one")
-            values[key] = self._child(each, inner, here, mode)
+            values[key] = self._child(child, inner, here, mode)
         return values
 
     def _record(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
@@ -185,7 +185,7 @@ class Converter:
         if not isinstance(tree, dict):
             raise MismatchError("a mapping")
         if not self._is_typed:
-            tree = {str(key).replace("-", "_"): each for key, each in tree.items()} | tree
+            tree = {str(key).replace("-", "_"): child for key, child in tree.items()} | tree
         elif kind.model is not None:
             tree = without_overridden(tree, kind)
         self._declared.update(kind.fields)
@@ -199,12 +199,12 @@ class Converter:
                 given[name] = self._child(tree[name], inner, here, mode)
         if mode is _Mode.BUILD:
             return self._checked(lambda: kind.type(**given), tree, kind, path)
-        return plain({key: each for key, each in tree.items() if key not in kind.fields}) | given
+        return plain({key: child for key, child in tree.items() if key not in kind.fields}) | given
 
     def _one_of(self, tree: Any, kind: Kind, path: str, mode: _Mode) -> Any:
         """Convert to the member of a union that fits best; among equals, to the first."""
-        members = [kind.part(each) for each in kind.args]
-        accepts_text = any(each.type is str for each in members)
+        members = [kind.part(argument) for argument in kind.args]
+        accepts_text = any(option.type is str for option in members)
         candidates = []
         errors: list[Exception] = []
         for member in members:
@@ -216,7 +216,7 @@ class Converter:
                 continue
             rank = (_misfits(bound, member), len(binder.unknown), _is_foreign(tree, member))
             candidates.append((rank, member, bound, binder.unknown))
-        for _, member, bound, unknown in sorted(candidates, key=lambda each: each[0]):
+        for _, member, bound, unknown in sorted(candidates, key=lambda candidate: candidate[0]):
             try:
                 value = self._value(bound, member, path, mode)
             except (MismatchError, InvalidArgumentError) as error:
@@ -233,7 +233,7 @@ class Converter:
     # --- faults ----------------------------------------------------------------------------
 
     def _is_hidden(self, tree: Any) -> bool:
-        return self._secret or any(isinstance(each, Private) for _, each in walk(tree))
+        return self._secret or any(isinstance(leaf, Private) for _, leaf in walk(tree))
 
     def _instead(self, tree: Any) -> str:
         if self._is_hidden(tree):
@@ -250,7 +250,9 @@ class Converter:
         except (Exception, SystemExit) as error:  # noqa: BLE001 (the program's code may raise anything)
             hidden = self._is_hidden(tree)
             if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
-                problems = [self._of_pydantic(each, path, hidden=hidden) for each in error.errors()]
+                problems = [
+                    self._of_pydantic(detail, path, hidden=hidden) for detail in error.errors()
+                ]
                 fault = fault_at("", "; ".join(problems[:_ERRORS_SHOWN]))
             else:
                 name = getattr(kind.model or kind.type, "__name__", "the model")
@@ -264,7 +266,7 @@ class Converter:
     def _place_of_msgspec(self, error: BaseException, path: str) -> str:
         """Extend a path by the declared fields that the end of msgspec's message names."""
         found = _MSGSPEC_PLACE.search(str(error)) if type(error).__module__ == "msgspec" else None
-        names = [each.partition("[")[0] for each in found[1].split(".")] if found else []
+        names = [part.partition("[")[0] for part in found[1].split(".")] if found else []
         for name in filter(self._declared.__contains__, names):
             path = child_path(path, name)
         return path
@@ -295,12 +297,12 @@ def _split(text: str) -> list[str]:
     if isinstance(text, Bare) and "," not in text:
         return [text]
     marked = Private if isinstance(text, Private) else str
-    return [marked(each.strip()) for each in text.split(",")] if text.strip() else []
+    return [marked(part.strip()) for part in text.split(",")] if text.strip() else []
 
 
 def _is_section(kind: Kind) -> bool:
     if kind.form == "union":
-        return any(_is_section(kind_of(each)) for each in kind.args)
+        return any(_is_section(kind_of(argument)) for argument in kind.args)
     return kind.form in _SECTIONS
 
 

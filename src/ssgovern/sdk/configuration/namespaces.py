@@ -54,7 +54,7 @@ async def holds_anything(registry: Registry, namespace: str) -> bool:
         return True
     items = client.configuration
     for group in await items.groups():
-        if any(not each.name.startswith("@") for each in await items.items(group=group)):
+        if any(not item.name.startswith("@") for item in await items.items(group=group)):
             return True
     return False
 

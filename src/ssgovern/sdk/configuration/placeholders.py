@@ -30,7 +30,7 @@ class Placeholders:
         self, variables: Mapping[str, str], documents: Iterable[Any], *, secret: bool
     ) -> None:
         self._variables = variables
-        self._values = {relaxed(path): each for tree in documents for path, each in walk(tree)}
+        self._values = {relaxed(path): value for tree in documents for path, value in walk(tree)}
         self._secret = secret
         self._length = 0
         self._variables_used = 0
@@ -49,9 +49,9 @@ class Placeholders:
     def resolved(self, tree: Any) -> Any:
         """Return a tree without placeholders. Raises InvalidArgumentError."""
         if isinstance(tree, dict):
-            return {key: self.resolved(each) for key, each in tree.items()}
+            return {key: self.resolved(child) for key, child in tree.items()}
         if isinstance(tree, list):
-            return [self.resolved(each) for each in tree]
+            return [self.resolved(child) for child in tree]
         if isinstance(tree, Tagged) and isinstance(tree.value, dict):
             return Tagged(tree.tag, self.resolved(tree.value))
         if not isinstance(tree, str) or "${" not in tree:

@@ -17,14 +17,14 @@ _TOKEN = re.compile(r"[!&|()]|[^\s!&|()]+")
 def is_series(documents: Sequence[Any]) -> bool:
     """Whether several documents are separate values, as Kubernetes objects are, not overrides."""
     return len(documents) > 1 and (
-        not all(isinstance(each, dict) for each in documents)
-        or all("apiVersion" in each and "kind" in each for each in documents)
+        not all(isinstance(document, dict) for document in documents)
+        or all("apiVersion" in document and "kind" in document for document in documents)
     )
 
 
 def filled(documents: Iterable[Any]) -> list[Any]:
     """Drop empty documents, such as the one after a final `---`."""
-    return [each for each in documents if not is_null(each)]
+    return [document for document in documents if not is_null(document)]
 
 
 def combined(documents: Iterable[Any]) -> Any:
@@ -41,23 +41,23 @@ def condition_of(document: Any) -> list[str]:
     A document for a cloud platform counts as one for the profile of that name.
     """
     settings = _spring_settings(document)
-    profiles = [each for key in _CONDITIONS for each in _listed(settings, key)]
-    platforms = [each.lower() for each in _listed(settings, _PLATFORM)]
+    profiles = [expression for key in _CONDITIONS for expression in _listed(settings, key)]
+    platforms = [platform.lower() for platform in _listed(settings, _PLATFORM)]
     if profiles and platforms:
-        return [f"({each}) & {platforms[0]}" for each in profiles]
+        return [f"({profile}) & {platforms[0]}" for profile in profiles]
     return profiles or platforms
 
 
 def without_condition(tree: Any, path: str = "") -> Any:
     """Remove a document's condition, and the sections that held nothing else."""
     kept = {}
-    for key, each in tree.items():
+    for key, child in tree.items():
         here = relaxed(f"{path}{key}")
-        if isinstance(each, dict) and each and f"{here}.".startswith("spring."):
-            if inner := without_condition(each, f"{here}."):
+        if isinstance(child, dict) and child and f"{here}.".startswith("spring."):
+            if inner := without_condition(child, f"{here}."):
                 kept[key] = inner
         elif here.partition("[")[0] not in (*_CONDITIONS, _PLATFORM):
-            kept[key] = each
+            kept[key] = child
     return kept
 
 
@@ -66,9 +66,9 @@ def active_profiles(
 ) -> set[str]:
     """Return the chosen profiles, or else `spring.profiles.active`, with those they include."""
     settings: dict[str, Any] = {}
-    for each in documents:
-        if not condition_of(each):
-            settings |= _spring_settings(each)
+    for document in documents:
+        if not condition_of(document):
+            settings |= _spring_settings(document)
 
     def listed(key: str) -> list[str]:
         return _listed(settings, f"spring.profiles.{key}", resolve)
@@ -123,8 +123,8 @@ def holds(expression: str, active: Collection[str]) -> bool:
 def _spring_settings(document: Any) -> dict[str, Any]:
     if not isinstance(document, dict):
         return {}
-    spring = {key: each for key, each in document.items() if str(key).startswith("spring")}
-    return {relaxed(path): each for path, each in walk(spring)}
+    spring = {key: value for key, value in document.items() if str(key).startswith("spring")}
+    return {relaxed(path): value for path, value in walk(spring)}
 
 
 def _listed(settings: dict[str, Any], key: str, resolve: Callable[[str], str] = str) -> list[str]:
@@ -132,5 +132,5 @@ def _listed(settings: dict[str, Any], key: str, resolve: Callable[[str], str] = 
     texts = [settings.get(key)]
     while (entry := f"{key}[{len(texts) - 1}]") in settings:
         texts.append(settings[entry])
-    joined = ",".join(resolve(each) for each in texts if isinstance(each, str))
-    return [each.strip() for each in joined.split(",") if each.strip()]
+    joined = ",".join(resolve(text) for text in texts if isinstance(text, str))
+    return [part.strip() for part in joined.split(",") if part.strip()]

@@ -125,13 +125,15 @@ class Reader[T]:
         except RecursionError:
             problem = "the content is nested too deeply"
         except Exception as error:  # noqa: BLE001 (the program's types may raise anything)
-            is_hidden = self._variables is not None or any(each.version.secret for each in layers)
+            is_hidden = self._variables is not None or any(
+                parsed.version.secret for parsed in layers
+            )
             problem = f"the model raised {type(error).__name__ if is_hidden else repr(error):.300}"
         # Raised outside the handler, so that no chained error quotes a secret.
         raise InvalidArgumentError(problem, field="content")
 
     def _value(self, layers: Sequence[Parsed], *, is_layered: bool) -> tuple[T, list[Any]]:
-        secret = any(each.version.secret for each in layers)
+        secret = any(parsed.version.secret for parsed in layers)
         selected = self._selected(layers, secret=secret)
         placeholders = None
         if self._variables is not None:
@@ -146,7 +148,11 @@ class Reader[T]:
                 if not is_layered:
                     raise
                 raise InvalidArgumentError(f"{layer.name}: {error.message}") from None
-        tree = merged(each for each in trees if each is not EMPTY) if is_layered else trees[0]
+        tree = (
+            merged(candidate for candidate in trees if candidate is not EMPTY)
+            if is_layered
+            else trees[0]
+        )
         if placeholders is not None:
             tree = placeholders.resolved(tree)
         elif not self._may_keep_placeholders:
@@ -154,7 +160,9 @@ class Reader[T]:
         converter = Converter(secret=secret, referenced=referenced)
         value = converter.convert(tree, self._hint)
         if converter.binder.unknown:
-            names = " + ".join(f"{each.name} version {each.version.version}" for each in layers)
+            names = " + ".join(
+                f"{parsed.name} version {parsed.version.version}" for parsed in layers
+            )
             _logger.warning(
                 "%s %s", names, self._undeclared(converter.binder.unknown, secret=secret)
             )
@@ -162,11 +170,11 @@ class Reader[T]:
 
     def _selected(self, layers: Sequence[Parsed], *, secret: bool) -> list[list[Any]]:
         """Return the documents of each layer that apply under the active profiles."""
-        everything = [document for each in layers for document in each.documents]
+        everything = [document for parsed in layers for document in parsed.documents]
         # A file such as `application-prod.yaml` may name its profile, and the program chose it.
-        chooses = [len(each.documents) > 1 or self._profiles is not None for each in layers]
+        chooses = [len(parsed.documents) > 1 or self._profiles is not None for parsed in layers]
         if not any(chooses) or not any(map(spring.condition_of, everything)):
-            return [each.documents for each in layers]
+            return [parsed.documents for parsed in layers]
         placeholders = Placeholders(self._variables or {}, everything, secret=secret)
 
         def resolve(text: str) -> str:
@@ -184,7 +192,7 @@ class Reader[T]:
             for document in layer.documents:
                 if not (is_chosen and (condition := spring.condition_of(document))):
                     kept.append(document)
-                elif any(spring.holds(each, active) for each in condition):
+                elif any(spring.holds(expression, active) for expression in condition):
                     kept.append(spring.without_condition(document))
                 elif not has_chosen and self._sets_fields(document):
                     raise InvalidArgumentError(
@@ -215,7 +223,7 @@ class Reader[T]:
             wants_series and documents and isinstance(documents[0], dict)
         ):
             documents = [documents]
-        bound = [binder.bound(each, self._kind) for each in documents]
+        bound = [binder.bound(document, self._kind) for document in documents]
         if binder.typos:
             raise InvalidArgumentError(
                 f"misspelt keys: {', '.join(binder.typos[:_KEYS_SHOWN])}. If a key is meant for"

@@ -58,7 +58,7 @@ async def ask_review(
             ChangeWarning(warning.code, warning.message, warning.item, warning.needs_acceptance)
             for warning in response.warnings
         )
-        if any(each.code == INCOMPLETE for each in response.warnings):
+        if any(warning.code == INCOMPLETE for warning in response.warnings):
             patience_ms = min(patience_ms, limits.CONFIG_REVIEW_MS)
     return tuple(dict.fromkeys(warnings))
 
@@ -66,13 +66,13 @@ async def ask_review(
 def _batches(items: Iterable[pb.ReviewedItem]) -> Iterator[list[pb.ReviewedItem]]:
     """Fill requests by name, so that a service's documents are mostly reviewed together."""
     batch, size = list[pb.ReviewedItem](), 0
-    for each in sorted(items, key=lambda each: (each.group, each.name)):
-        size += each.ByteSize()
+    for item in sorted(items, key=lambda reviewed_item: (reviewed_item.group, reviewed_item.name)):
+        size += item.ByteSize()
         if batch and (
             len(batch) == limits.CONFIG_REVIEWED_MAX or size > limits.CONFIG_CONTENT_BYTES_MAX
         ):
             yield batch
-            batch, size = [], each.ByteSize()
-        batch.append(each)
+            batch, size = [], item.ByteSize()
+        batch.append(item)
     if batch:
         yield batch

@@ -74,7 +74,7 @@ def scalar(tree: Any, class_: Any) -> Any:
 
 def choice(tree: Any, options: tuple[Any, ...]) -> Any:
     """Return the option of a Literal or an Enum that a scalar names. Raises MismatchError."""
-    values = [each.value if isinstance(each, enum.Enum) else each for each in options]
+    values = [option.value if isinstance(option, enum.Enum) else option for option in options]
     text = tree if isinstance(tree, str) else None
     tests: tuple[Callable[[Any, Any], bool], ...] = (
         lambda _, value: isinstance(value, str) and value == text,
@@ -85,7 +85,9 @@ def choice(tree: Any, options: tuple[Any, ...]) -> Any:
         ),
     )
     for test in tests:
-        found = [each for each, value in zip(options, values, strict=True) if test(each, value)]
+        found = [
+            option for option, value in zip(options, values, strict=True) if test(option, value)
+        ]
         if len(found) == 1:
             return found[0]
     raise MismatchError(f"one of {', '.join(map(str, values))}")
@@ -118,7 +120,9 @@ def _parser_of(class_: Any) -> Callable[[str], Any] | None:
     for base in (str, int, float):
         if issubclass(class_, base):
             return lambda text: class_(scalar(text, base))
-    if any(each.__module__.partition(".")[0] in _BUILT_FROM_TEXT for each in class_.__mro__):
+    if any(
+        ancestor.__module__.partition(".")[0] in _BUILT_FROM_TEXT for ancestor in class_.__mro__
+    ):
         # An empty path would mean the working directory.
         return lambda text: class_(_checked(r"(?s).+", str(text)))
     return None

@@ -122,7 +122,7 @@ def _refuse(text: str, type_: str, fault: ParseError) -> NoReturn:
     line = lines[fault.line - 1] if fault.line <= len(lines) else ""
     begin = max(0, min(fault.column - 1, len(line)) - _SHOWN_CHARS // 2)
     shown = line[begin : begin + _SHOWN_CHARS].strip()
-    shown = "".join(each if each.isprintable() else "\ufffd" for each in shown)
+    shown = "".join(character if character.isprintable() else "\ufffd" for character in shown)
     problem = f"{fault}: {shown}" if shown else fault
     raise InvalidArgumentError(
         InputProblem.SYNTAX_AT(problem, type=type_, line=fault.line, column=fault.column),
@@ -140,7 +140,7 @@ def _json(text: str, on_duplicate: OnDuplicate) -> Any:
     has_duplicate = False
 
     def refuse(word: str) -> NoReturn:
-        at = next((each.start() for each in _NO_JSON.finditer(text) if each[1] == word), 0)
+        at = next((match.start() for match in _NO_JSON.finditer(text) if match[1] == word), 0)
         raise ParseError(f"{word} is not a JSON value", *place_at(text, at))
 
     def mapping(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -203,9 +203,9 @@ def _toml(text: str) -> Any:
 
 def _with_digits(tree: Any, respelt: set[int]) -> Any:
     if isinstance(tree, dict):
-        return {key: _with_digits(each, respelt) for key, each in tree.items()}
+        return {key: _with_digits(child, respelt) for key, child in tree.items()}
     if isinstance(tree, list):
-        return [_with_digits(each, respelt) for each in tree]
+        return [_with_digits(child, respelt) for child in tree]
     return Bare(str(tree), tree) if type(tree) is int and tree not in respelt else tree
 
 

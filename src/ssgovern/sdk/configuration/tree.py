@@ -56,11 +56,11 @@ def plain(tree: Any) -> Any:
     if isinstance(tree, str):
         return tree.value if isinstance(tree, Bare) else str(tree)
     if isinstance(tree, dict):
-        found = {plain(key): plain(each) for key, each in tree.items()}
+        found = {plain(key): plain(child) for key, child in tree.items()}
         # In Python, the keys `1` and `true` are equal.
         return found if len(found) == len(tree) else {str(k): plain(v) for k, v in tree.items()}
     if isinstance(tree, list):
-        return [plain(each) for each in tree]
+        return [plain(child) for child in tree]
     return Tagged(tree.tag, plain(tree.value)) if isinstance(tree, Tagged) else tree
 
 
@@ -80,11 +80,11 @@ def walk(tree: Any, path: str = "") -> Iterator[tuple[str, Any]]:
     if isinstance(tree, Tagged):
         tree = tree.value
     if isinstance(tree, dict):
-        for key, each in tree.items():
-            yield from walk(each, f"{path}.{key}" if path else str(key))
+        for key, child in tree.items():
+            yield from walk(child, f"{path}.{key}" if path else str(key))
     elif isinstance(tree, list):
-        for number, each in enumerate(tree):
-            yield from walk(each, f"{path}[{number}]")
+        for number, child in enumerate(tree):
+            yield from walk(child, f"{path}[{number}]")
 
 
 def merged(trees: Iterable[dict[Any, Any]]) -> dict[Any, Any]:
@@ -93,9 +93,9 @@ def merged(trees: Iterable[dict[Any, Any]]) -> dict[Any, Any]:
     for tree in trees:
         if result:
             values = {
-                path: each
-                for path, each in walk(tree)
-                if each is not EMPTY and not isinstance(each, dict)
+                path: value
+                for path, value in walk(tree)
+                if value is not EMPTY and not isinstance(value, dict)
             }
             result = _updated(result, values, "")
         result = _merged(result, tree)
@@ -104,7 +104,7 @@ def merged(trees: Iterable[dict[Any, Any]]) -> dict[Any, Any]:
 
 def _merged(under: Any, over: Any) -> Any:
     if isinstance(under, dict) and isinstance(over, dict):
-        return under | {key: _merged(under.get(key), each) for key, each in over.items()}
+        return under | {key: _merged(under.get(key), value) for key, value in over.items()}
     # A section whose entries are all commented out erases nothing.
     return under if over is EMPTY and isinstance(under, (dict, list)) else over
 
@@ -114,8 +114,8 @@ def _updated(tree: Any, values: Mapping[str, Any], path: str) -> Any:
     if not isinstance(tree, dict):
         return values.get(path, tree)
     return {
-        key: _updated(each, values, f"{path}.{key}" if path else str(key))
-        for key, each in tree.items()
+        key: _updated(child, values, f"{path}.{key}" if path else str(key))
+        for key, child in tree.items()
     }
 
 

@@ -24,9 +24,7 @@ from ssgovern.sdk.configuration.tree import (
 )
 
 _STANDARD = "tag:yaml.org,2002:"
-_SCALAR_TAGS = {
-    _STANDARD + each for each in ("null", "bool", "int", "float", "binary", "timestamp")
-}
+_SCALAR_TAGS = {_STANDARD + tag for tag in ("null", "bool", "int", "float", "binary", "timestamp")}
 _WORDS: dict[str, Any] = {
     **dict.fromkeys(("~", "null", "Null", "NULL")),
     **dict.fromkeys(("true", "True", "TRUE", "yes", "Yes", "YES", "on", "On", "ON"), True),
@@ -161,8 +159,8 @@ class _Builder:
                     return _MERGE
                 case "!!set", dict():
                     return set(plain(tree))
-                case "!!omap" | "!!pairs", list() if all(isinstance(each, dict) for each in tree):
-                    return [pair for each in plain(tree) for pair in each.items()]
+                case "!!omap" | "!!pairs", list() if all(isinstance(child, dict) for child in tree):
+                    return [pair for mapping in plain(tree) for pair in mapping.items()]
                 case _, str() if event.tag in _SCALAR_TAGS:
                     return self._construct(event.tag, tree)
         except ValueError:
@@ -181,12 +179,12 @@ class _Builder:
                     self._on_duplicate(duplicate(str(key), *_place(event.start_mark)))
                 own[key] = value
                 continue
-            for each in reversed(value) if isinstance(value, list) else [value]:
-                if isinstance(each, dict):
-                    inherited |= each
-                elif isinstance(each, Tagged):
+            for mapping in reversed(value) if isinstance(value, list) else [value]:
+                if isinstance(mapping, dict):
+                    inherited |= mapping
+                elif isinstance(mapping, Tagged):
                     # Only the application knows which keys `<<: !include base.yaml` stands for.
-                    inherited["<<"] = [*inherited.get("<<", ()), each]
+                    inherited["<<"] = [*inherited.get("<<", ()), mapping]
                 else:
                     problem = "a mapping, or a list of mappings, is needed after <<"
                     raise ParseError(problem, *_place(event.start_mark))
@@ -198,7 +196,7 @@ def _key(tree: Any, event: Any) -> Any:
     if isinstance(tree, Bare):
         return tree if str(tree.value).lower() == tree.lower() else str(tree)
     if isinstance(tree, list):
-        return tuple(plain(_key(each, event)) for each in tree)
+        return tuple(plain(_key(child, event)) for child in tree)
     if isinstance(tree, Tagged):
         return Tagged(tree.tag, _key(tree.value, event))
     if isinstance(tree, (dict, set)):

@@ -79,7 +79,7 @@ def keep_governed(session: aiohttp.ClientSession, governing: aiohttp.ClientMiddl
 
     def request(*arguments: Any, **options: Any) -> Any:
         chosen = options.get("middlewares")
-        if chosen is not None and not any(isinstance(each, _OURS) for each in chosen):
+        if chosen is not None and not any(isinstance(middleware, _OURS) for middleware in chosen):
             options["middlewares"] = (*chosen, governing)
         return aiohttp.ClientSession._request(cast("Any", own()), *arguments, **options)
 

@@ -253,7 +253,7 @@ def _positions(parameters: Sequence[inspect.Parameter]) -> dict[str, str]:
 
 def _kind_of(error: Exception) -> AttemptError | None:
     # Drivers have classes of their own: `redis.TimeoutError` is not Python's `TimeoutError`.
-    names = " ".join(each.__name__ for each in type(error).__mro__)
+    names = " ".join(kind.__name__ for kind in type(error).__mro__)
     return "timeout" if "Timeout" in names else "connect" if "Connection" in names else None
 
 

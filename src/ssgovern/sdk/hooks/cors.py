@@ -95,7 +95,7 @@ def of_wsgi_refusal(app: Any, request: LazyFacts, environ: Mapping[str, Any]) ->
 def joined(own: Sequence[tuple[str, str]], granted: Headers) -> Headers:
     """Return the headers of a rule's answer with the CORS headers that it does not set itself."""
     names = dict(own)
-    return [*own, *(each for each in granted if each[0] not in names)]
+    return [*own, *(header for header in granted if header[0] not in names)]
 
 
 def _preflight_of(request: LazyFacts) -> Headers:
@@ -109,13 +109,13 @@ def _granted(answered: Iterable[tuple[str, str]]) -> Headers:
         return [("vary", "Origin")]
     headers[_EXPOSE] = ", ".join(filter(None, (headers.get(_EXPOSE), "retry-after")))
     copied = _ALLOW_ORIGIN, "access-control-allow-credentials", _EXPOSE
-    return [*((each, headers[each]) for each in copied if each in headers), ("vary", "Origin")]
+    return [*((name, headers[name]) for name in copied if name in headers), ("vary", "Origin")]
 
 
 def _answers_preflight(app: object, path: str, environ: Mapping[str, Any] | None) -> bool:
     starlette = _loaded("starlette.middleware.cors", "CORSMiddleware")
     for layer in _layers(app):
-        added = (each.cls for each in getattr(layer, "user_middleware", ()))
+        added = (middleware.cls for middleware in getattr(layer, "user_middleware", ()))
         if any(isinstance(e, type) and issubclass(e, starlette) for e in (type(layer), *added)):
             return True
         if isinstance(layer, _loaded("django.core.handlers.base", "BaseHandler")):
@@ -136,7 +136,9 @@ def _layers(app: Any) -> Iterator[Any]:
         if isinstance(app, _loaded("channels.routing", "ProtocolTypeRouter")):
             app = app.application_mapping.get("http")
         else:
-            app = next((getattr(app, each) for each in _WRAPPED if hasattr(app, each)), None)
+            app = next(
+                (getattr(app, attribute) for attribute in _WRAPPED if hasattr(app, attribute)), None
+            )
         if app is None:
             return
 

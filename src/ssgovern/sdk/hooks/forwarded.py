@@ -22,7 +22,7 @@ class TrustedProxies:
     def __init__(self, proxies: Sequence[str]) -> None:
         """Raises InvalidArgumentError."""
         try:
-            self._networks = [network_in(each) for each in arguments.texts("proxies", proxies)]
+            self._networks = [network_in(text) for text in arguments.texts("proxies", proxies)]
         except ValueError as error:
             raise InvalidArgumentError(
                 f"proxies: {error}; write addresses or networks, such as 10.0.0.0/8",

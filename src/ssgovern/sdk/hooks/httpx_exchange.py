@@ -193,7 +193,8 @@ class _HttpxExchange(Exchange[Any]):
         outgoing = self._setup.library.Request(
             request.method,
             request.url,
-            headers=[each for each in self._headers if each[0].lower() not in replaced] + added,
+            headers=[header for header in self._headers if header[0].lower() not in replaced]
+            + added,
             stream=request.stream,
             extensions={**request.extensions, "timeout": deadline},
         )

@@ -94,13 +94,15 @@ class HttpxTransports:
     def has_leaked(self, lease: InstancePool[Any]) -> bool:
         """Whether more of an instance's connections are busy than calls use them."""
         connections = lease.pool._pool.connections
-        busy = sum(not (each.is_idle() or each.is_closed()) for each in connections)
+        busy = sum(
+            not (connection.is_idle() or connection.is_closed()) for connection in connections
+        )
         return busy > len(lease.users)
 
     def keep_http2(self, lease: InstancePool[Any]) -> None:
         """Give the longer idle time to those connections that have negotiated HTTP/2."""
-        for each in lease.pool._pool.connections:
-            if isinstance(inner := getattr(each, "_connection", None), self._http2):
+        for connection in lease.pool._pool.connections:
+            if isinstance(inner := getattr(connection, "_connection", None), self._http2):
                 inner._keepalive_expiry = lease.policy.idle_limit_s(is_lasting=True)
 
     def _is_standard(self, transport: Any) -> bool:

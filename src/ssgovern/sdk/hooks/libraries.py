@@ -52,4 +52,4 @@ def _install(name: str) -> str:
 def _release(version: str) -> list[int]:
     """Return the first three numbers of a version. A pre-release counts as its release."""
     numbers = re.split(r"[^\d.]", version)[0].strip(".").split(".")
-    return [int(each or 0) for each in (*numbers, "", "")][:3]
+    return [int(number or 0) for number in (*numbers, "", "")][:3]

@@ -123,7 +123,9 @@ class InstancePools[Pool]:
             self.retired.append(pools.pop(0))
 
     def _retire_except(self, service: _ServicePools[Pool], kept: Container[str]) -> None:
-        for address in [each for each in service.by_address if each not in kept]:
+        for address in [
+            known_address for known_address in service.by_address if known_address not in kept
+        ]:
             self.retired += service.by_address.pop(address)
 
     # --- on the registry's loop ------------------------------------------------------------
@@ -183,9 +185,9 @@ class InstancePools[Pool]:
     def take_unused(self) -> list[Pool]:
         """Return the retired pools that have no user, for the caller to close."""
         with self._lock:
-            unused = [each for each in self.retired if not each.users]
-            self.retired = [each for each in self.retired if each not in unused]
-        return [each.pool for each in unused]
+            unused = [pool for pool in self.retired if not pool.users]
+            self.retired = [pool for pool in self.retired if pool not in unused]
+        return [pool.pool for pool in unused]
 
     def take_all(self) -> list[Pool]:
         """Return every pool, for the caller to close."""
@@ -195,7 +197,7 @@ class InstancePools[Pool]:
         for service in services.values():
             for pools in service.by_address.values():
                 taken += pools
-        return [each.pool for each in taken]
+        return [pool.pool for pool in taken]
 
     def _forget(self) -> None:
         self._lock = threading.Lock()

@@ -13,7 +13,7 @@ _logger = logging.getLogger("ssgovern.calls")
 @functools.lru_cache(256)
 def warn_of_proxy(service: str, proxy_host: str | None) -> None:
     """Log once for each service. The environment's proxy is for the internet, and gets no line."""
-    if proxy_host not in {host_of(each) for each in getproxies().values()}:
+    if proxy_host not in {host_of(proxy_url) for proxy_url in getproxies().values()}:
         _logger.warning(
             "calls to the service %s go straight to its instances, not through the proxy at %s; "
             "to use the proxy, make these calls with an ungoverned client",

@@ -63,7 +63,7 @@ class GovernedSession(requests.Session):
 
     def mount(self, prefix: Any, adapter: BaseAdapter) -> None:
         start = prefix.lower()
-        is_http = any(each.startswith(start[: len(each)]) for each in ("http://", "https://"))
+        is_http = any(scheme.startswith(start[: len(scheme)]) for scheme in ("http://", "https://"))
         if is_http and not isinstance(adapter, GoverningAdapter):
             adapter = GoverningAdapter(self._registry, self._services, adapter)
         super().mount(prefix, adapter)
@@ -302,7 +302,7 @@ def _phases(timeout: Any) -> tuple[float | None, float | None]:
     """Return the connect and read time-outs from any form that requests accepts."""
     if isinstance(timeout, urllib3.Timeout):
         phases = timeout.connect_timeout, timeout._read
-        connect_s, read_s = (each if isinstance(each, (int, float)) else None for each in phases)
+        connect_s, read_s = (phase if isinstance(phase, (int, float)) else None for phase in phases)
         return connect_s, read_s
     connect_s, read_s = timeout if isinstance(timeout, tuple) else (timeout, timeout)
     return connect_s, read_s

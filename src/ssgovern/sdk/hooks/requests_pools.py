@@ -108,8 +108,8 @@ def instance_manager(
     made = copy.copy(make_aimable(adapter))
     made.pools = urllib3.PoolManager().pools
     makers: dict[str, Any] = {
-        scheme: partial(_expiring_pool, each, policy.idle_limit_s())
-        for scheme, each in made.pool_classes_by_scheme.items()
+        scheme: partial(_expiring_pool, pool_class, policy.idle_limit_s())
+        for scheme, pool_class in made.pool_classes_by_scheme.items()
     }
     made.pool_classes_by_scheme = makers
     settings = made.connection_pool_kw

@@ -40,7 +40,7 @@ def asgi_route(scope: Mapping[str, Any], root_path: str) -> str:
     # in, so turn each value back into its `{name}`.
     names = {str(value): f"{{{name}}}" for name, value in scope.get("path_params", {}).items()}
     segments = mounted.removeprefix(root_path).split("/")
-    return "/".join([names.get(each, each) for each in segments]) + template
+    return "/".join([names.get(segment, segment) for segment in segments]) + template
 
 
 def wsgi_route(environ: Mapping[str, Any]) -> str:

@@ -66,7 +66,7 @@ class ServedService:
         place.pop("edge", None)
         self.claims = ClaimPolicy(options.get("edge"))
         middleware = getattr(_django_settings(), "MIDDLEWARE", None) or ()
-        self.has_other_spans = any(str(each).startswith("opentelemetry.") for each in middleware)
+        self.has_other_spans = any(str(entry).startswith("opentelemetry.") for entry in middleware)
         """Whether OpenTelemetry's middleware for Django records a span for each request. That span
         ends before the response starts, so it cannot be seen from here.
         """
@@ -106,7 +106,7 @@ class ServedService:
 
         A process that listens nowhere, such as a management command, is no server.
         """
-        places = sorted({str(each.place) for each in listening_sockets()})
+        places = sorted({str(socket.place) for socket in listening_sockets()})
         if not places or str(listen) in places:
             return False
         logger.warning(

@@ -67,7 +67,7 @@ class AbandonedCalls:
     def settled(self, histograms: Sequence[Histogram]) -> list[Histogram]:
         """Return an interval's histograms, with every abandoned call failed or excused."""
         failures = self._failures(histograms)
-        found = [each for each in histograms if each[0].status_class != ABANDONED]
+        found = [histogram for histogram in histograms if histogram[0].status_class != ABANDONED]
         left = [
             (cell, count, kind)
             for kind, cells in histograms
@@ -94,9 +94,9 @@ class AbandonedCalls:
                 if kind.status_class != NO_ANSWER:
                     (abandoned if kind.status_class == ABANDONED else answered).update(cells)
         failures: Counter[_Place] = Counter()
-        for place, each in calls.items():
+        for place, call in calls.items():
             self._places[place] = patience = self._places.pop(place, None) or _Patience()
-            failed = patience.failures(*each)
+            failed = patience.failures(*call)
             failures.update(dict.fromkeys((place, (*place[:3], "")), failed))
         while len(self._places) > _PLACES_MAX:
             del self._places[next(iter(self._places))]

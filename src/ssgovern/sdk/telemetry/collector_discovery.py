@@ -95,16 +95,16 @@ class CollectorFinder:
         found = await find_collectors(client, timeout=_ASK_S)
         up: list[CollectorEndpoint] = []
         down: list[CollectorEndpoint] = []
-        for each in found:
-            host = each.host
-            if each.is_at_node:
+        for collector in found:
+            host = collector.host
+            if collector.is_at_node:
                 [(host, _)] = parse_addresses(registry.connection.address)
             # Programs in other containers reach only the collector's own port.
-            is_mapped = each.mapped_port and await _accepts(host, each.mapped_port)
-            port = each.mapped_port if is_mapped else each.port
+            is_mapped = collector.mapped_port and await _accepts(host, collector.mapped_port)
+            port = collector.mapped_port if is_mapped else collector.port
             trust = None if client.tls is None else client.tls.trust(host, port)
-            endpoint = CollectorEndpoint(each.id, host, port, trust, client.credential.token)
-            (up if each.is_available else down).append(endpoint)
+            endpoint = CollectorEndpoint(collector.id, host, port, trust, client.credential.token)
+            (up if collector.is_available else down).append(endpoint)
         self.endpoints, self.down = tuple(up), tuple(down)
 
 
@@ -123,7 +123,7 @@ def read_item(name: str, version: ConfigVersion) -> SettingChanges:
     given: object = Reader[object](None).read(name, version)
     if not isinstance(given, dict):
         raise InvalidArgumentError("publish it with the type properties")
-    return read_settings({str(key): each for key, each in given.items()})
+    return read_settings({str(key): value for key, value in given.items()})
 
 
 class SettingsFeed:
@@ -181,4 +181,4 @@ class SettingsFeed:
                 fault = f"version {version.version} is ignored: {error.message}"
                 _logger.error("%s: %s", name, fault)
                 self._usage[name] = Usage(self._usage.get(name, Usage(0, "")).version, fault)
-        self.changes = {key: each for read in self._read.values() for key, each in read.items()}
+        self.changes = {key: value for read in self._read.values() for key, value in read.items()}

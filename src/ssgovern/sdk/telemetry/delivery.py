@@ -60,12 +60,12 @@ class ReportSender:
             endpoints = self._finder.down
         self._paused = {e.id: self._paused[e.id] for e in endpoints if e.id in self._paused}
         ready = [e for e in endpoints if is_last or self._paused.get(e.id, (0, 0))[1] <= now_s]
-        ready.sort(key=lambda each: hashlib.sha256(self._salt + each.id.encode()).digest())
+        ready.sort(key=lambda endpoint: hashlib.sha256(self._salt + endpoint.id.encode()).digest())
         try:
             ready = [
-                each
-                for each in ready
-                if each.id not in outbox.in_doubt or self._send(outbox, sender, each)
+                endpoint
+                for endpoint in ready
+                if endpoint.id not in outbox.in_doubt or self._send(outbox, sender, endpoint)
             ]
             if ready:
                 # Give up on old reports that were sent but never acknowledged. Do so only while

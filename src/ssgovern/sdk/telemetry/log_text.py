@@ -43,7 +43,7 @@ _LEVEL = re.compile(
     r"|^([IWEF])\d{4} \d\d:"  # glog
 )
 _LEVEL_CHARS = 160
-_CLUES = {each.encode() for each in (*_SEVERITIES, *LEVEL_FIELDS) if len(each) > 1}
+_CLUES = {word.encode() for word in (*_SEVERITIES, *LEVEL_FIELDS) if len(word) > 1}
 _LETTERS = bytes(n if n > 127 or chr(n).isalpha() else 32 for n in range(256)).lower()
 _ESCAPES = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)|\([0-B])")
 _CAUSE = re.compile(r"^(?:Caused by: |[\w.]+(?:Error|Exception): ).{0,300}", re.MULTILINE)
@@ -89,7 +89,7 @@ def cut(text: str, most: int = limits.TELEMETRY_VALUE_CHARS_MAX) -> str:
     """
     if len(text) <= most:
         return text
-    causes = [each[0] for each in _CAUSE.finditer(text, most // 4, len(text) - most // 4)]
+    causes = [match[0] for match in _CAUSE.finditer(text, most // 4, len(text) - most // 4)]
     middle = _GAP.join(["", *causes[-_CAUSES_MAX:], ""])
     if len(middle) > most // 2:
         middle = _GAP
@@ -124,7 +124,9 @@ def exception_in(text: str) -> dict[str, str]:
     elif "\ngoroutine " in text:
         found = _GO.search(text)
     elif frame := _FRAME.search(text):
-        found = next(filter(None, (each.search(text, 0, frame.start()) for each in _THROWN)), None)
+        found = next(
+            filter(None, (pattern.search(text, 0, frame.start()) for pattern in _THROWN)), None
+        )
     if found is None:
         return {}
     return {"exception.type": found[1], "exception.message": found[2] or ""}

@@ -91,9 +91,9 @@ class MachineSampler:
         if (self._root / "proc/stat").exists():
             parts += [self._cpu(), self._memory(), self._filesystems(), self._disks()]
             parts += [self._network(), self._container_cpu(), self._container_memory()]
-            for each in _RESOURCES:
-                parts.append(self._pressure("system", f"proc/pressure/{each}", each))
-                parts.append(self._container_pressure(each))
+            for resource in _RESOURCES:
+                parts.append(self._pressure("system", f"proc/pressure/{resource}", resource))
+                parts.append(self._container_pressure(resource))
         elif (psutil := psutil_or_none()) is not None:
             parts.append(self._by_psutil(psutil))
         readings: list[Measurement] = []
@@ -136,7 +136,7 @@ class MachineSampler:
     def _cpu(self) -> Iterator[Measurement]:
         # Use only the first eight fields. The later ones hold guest time, which the first eight
         # already include.
-        ticks = [int(each) for each in self._text("proc/stat").split(maxsplit=9)[1:9]]
+        ticks = [int(part) for part in self._text("proc/stat").split(maxsplit=9)[1:9]]
         idle = ticks[3] + ticks[4]
         yield from self._growth("system.cpu.utilization", sum(ticks) - idle, sum(ticks))
 
@@ -154,7 +154,9 @@ class MachineSampler:
             is_local = place == "/" or device.startswith("/dev/")
             if is_local and options.startswith("rw") and os.path.isdir(self._root / place[1:]):
                 mounts.setdefault(device, place)
-        for place in sorted(set(mounts.values()), key=lambda each: (len(each), each))[:_MOUNTS_MAX]:
+        for place in sorted(set(mounts.values()), key=lambda mount: (len(mount), mount))[
+            :_MOUNTS_MAX
+        ]:
             with contextlib.suppress(*UNREADABLE):
                 found = os.statvfs(self._root / place[1:])
                 used_bytes = (found.f_blocks - found.f_bfree) * found.f_frsize
@@ -162,7 +164,7 @@ class MachineSampler:
                 yield from _filling("system.filesystem", used_bytes, size_bytes, mountpoint=place)
 
     def _disks(self) -> Iterator[Measurement]:
-        whole = {each.name for each in (self._root / "sys/block").iterdir()}
+        whole = {path.name for path in (self._root / "sys/block").iterdir()}
         rows = [line.split() for line in self._text("proc/diskstats").splitlines()]
         rows = [row for row in rows if row[2] in whole and not row[2].startswith(VIRTUAL_DISKS)]
         for direction, column in (("read", 5), ("write", 9)):
@@ -256,7 +258,7 @@ class MachineSampler:
 def _filling(name: str, used_bytes: int, size_bytes: int, **labels: str) -> list[Measurement]:
     values = {"utilization": used_bytes / size_bytes, "usage": used_bytes, "limit": size_bytes}
     return [
-        Measurement(f"{name}.{key}", each, tuple(labels.items())) for key, each in values.items()
+        Measurement(f"{name}.{key}", value, tuple(labels.items())) for key, value in values.items()
     ]
 
 

@@ -118,12 +118,14 @@ def standing_of(
 ) -> Iterator[tuple[CallKind, dict[int, int]]]:
     """Yield the instances that are ejected or end no attempt. Their counts have no duration."""
     ending = {key[1:3] for key in attempts}
-    for each in called:
-        kind = kind_of_attempts(("", each.service, each.instance, each.version, NO_ANSWER))
-        if each.is_ejected:
+    for instance in called:
+        kind = kind_of_attempts(
+            ("", instance.service, instance.instance, instance.version, NO_ANSWER)
+        )
+        if instance.is_ejected:
             yield kind._replace(part="ejected"), {0: 1}
-        if each.waiting > 0 and (each.service, each.instance) not in ending:
-            yield kind._replace(part="waiting"), {0: each.waiting}
+        if instance.waiting > 0 and (instance.service, instance.instance) not in ending:
+            yield kind._replace(part="waiting"), {0: instance.waiting}
 
 
 def add_calls(

@@ -111,8 +111,8 @@ class ReportOutbox:
         intervals.append(interval)
         while len(intervals) > 1 and (
             len(intervals) > limits.REPORT_INTERVALS_MAX
-            or sum(each.cells for each in intervals) > limits.REPORT_CELLS_MAX
-            or sum(len(each.histograms) for each in intervals) > limits.REPORT_KINDS_MAX
+            or sum(queued.cells for queued in intervals) > limits.REPORT_CELLS_MAX
+            or sum(len(queued.histograms) for queued in intervals) > limits.REPORT_KINDS_MAX
         ):
             self._merge_narrowest()
 
@@ -142,7 +142,7 @@ class ReportOutbox:
 
     def add_readings(self, time_ms: int, readings: Iterable[Measurement]) -> None:
         """Add the samples of one moment."""
-        self._readings.extend((time_ms, each) for each in readings)
+        self._readings.extend((time_ms, measurement) for measurement in readings)
         while len(self._readings) > limits.REPORT_SAMPLES_MAX:
             self._readings.popleft()
             self.lose("samples", 1)
@@ -169,7 +169,7 @@ class ReportOutbox:
             range(1, len(intervals)), key=lambda i: intervals[i - 1].width + intervals[i].width
         )
         earlier, later = intervals[at - 1], intervals.pop(at)
-        self.lose("calls", sum(earlier.add(*each) for each in later.histograms.items()))
+        self.lose("calls", sum(earlier.add(*entry) for entry in later.histograms.items()))
         earlier.width += later.width
         self.lose("intervals", 1)
 
@@ -193,7 +193,7 @@ class ReportOutbox:
     def abandon(self, collector: str) -> None:
         """Give up on the report that a collector has not acknowledged; count its items as lost."""
         report, _ = self._in_doubt.pop(collector)
-        self.lose("calls", sum(sum(each.counts) for each in report.calls))
+        self.lose("calls", sum(sum(calls.counts) for calls in report.calls))
         self.lose("spans", len(report.spans))
         self.lose("logs", len(report.logs))
         self.lose("samples", len(report.samples) + len(report.rules))

@@ -54,11 +54,11 @@ class Quantity(NamedTuple):
     @property
     def names(self) -> list[str]:
         """The names of all samples from which it can be computed."""
-        return [name for each in self.sources for name in each.names]
+        return [name for source in self.sources for name in source.names]
 
     def source(self, readings: Readings) -> QuantitySource | None:
         """Return the first source for which the readings have samples, or None."""
-        return next((each for each in self.sources if each.lines(readings)), None)
+        return next((source for source in self.sources if source.lines(readings)), None)
 
     def value(self, readings: Readings) -> float | None:
         """Return the sum or else the maximum of the lines, or None if there are no samples."""
@@ -76,7 +76,7 @@ class Quantity(NamedTuple):
 @lru_cache(1024)
 def labels_of(text: str) -> Labels:
     """Parse labels. Keys lose their prefix, so that `disk.io.direction` is `direction`."""
-    pairs = (each.partition("=") for each in text.split(","))
+    pairs = (part.partition("=") for part in text.split(","))
     return {key.rpartition(".")[2]: value for key, _, value in pairs}
 
 
@@ -148,28 +148,28 @@ def _busy(samples: Labelled) -> dict[str, float]:
 def _used(samples: Iterable[tuple[Labels, float]], by: str = "") -> dict[str, float]:
     # Slabs are also counted in other states, and `df` leaves out the blocks reserved for root.
     parts = [e for e in samples if _state(e[0]) and not _state(e[0]).startswith(("slab", "reserv"))]
-    used = _totals((each for each in parts if _state(each[0]) == "used"), by)
-    rest = _totals((each for each in parts if _state(each[0]) != "used"), by)
+    used = _totals((part for part in parts if _state(part[0]) == "used"), by)
+    rest = _totals((part for part in parts if _state(part[0]) != "used"), by)
     return {k: used[k] / (used[k] + rest[k]) for k in used if k in rest and used[k] + rest[k]}
 
 
 def _writable(samples: Labelled) -> Labelled:
     """Leave out read-only images, such as snaps, which are always full."""
-    return [each for each in samples if each[0].get("mode") != "ro"]
+    return [sample for sample in samples if sample[0].get("mode") != "ro"]
 
 
 def _space(samples: Labelled) -> dict[str, float]:
     # Here `mode` and `type` describe the file system, and name no state.
-    used = (each for each in _writable(samples) if each[0].get("state", "used") == "used")
+    used = (sample for sample in _writable(samples) if sample[0].get("state", "used") == "used")
     return {labels.get("mountpoint", ""): value for labels, value in used}
 
 
 def _disk_traffic(samples: Labelled) -> dict[str, float]:
     devices = {labels.get("device", "") for labels, _ in samples}
     skipped = {
-        each
-        for each in devices
-        if each.startswith(VIRTUAL_DISKS) or {_PARTITION.sub("", each)} & devices - {each}
+        device
+        for device in devices
+        if device.startswith(VIRTUAL_DISKS) or {_PARTITION.sub("", device)} & devices - {device}
     }
     return _totals((e for e in samples if e[0].get("device") not in skipped), "direction")
 
@@ -276,4 +276,6 @@ _SOURCES: dict[str, Sequence[QuantitySource]] = {
     "breakers": _sums("process.breakers.open"),
     "ejected": _sums("process.instances.ejected"),
 }
-QUANTITIES = {key: Quantity(each, key in ("disk", "network")) for key, each in _SOURCES.items()}
+QUANTITIES = {
+    key: Quantity(sources, key in ("disk", "network")) for key, sources in _SOURCES.items()
+}

@@ -94,7 +94,7 @@ class ProcessReporter:
         if (loop := asyncio._get_running_loop()) is not None:
             self.sampler.watch(loop)
         with self._lock:
-            if any(each.link is link for each in self.sources):
+            if any(report_source.link is link for report_source in self.sources):
                 return
             # The governor may still have a source for an earlier client. That source needs no
             # cleanup here, because the next tick removes it.
@@ -161,7 +161,7 @@ class ProcessReporter:
 
     def _tick(self, *, is_flush: bool) -> None:
         now_s, sources = time.monotonic(), self.sources
-        closed = [each for each in sources if each.link.is_closed]
+        closed = [report_source for report_source in sources if report_source.link.is_closed]
         for source in sources:
             source.configure(self.settings())
             source.gather(now_s)
@@ -175,18 +175,20 @@ class ProcessReporter:
             self._collect(sources, now_s)
         for source in sources if is_flush else closed:
             self._report_now(source, is_closed=source in closed)
-        if now_s >= self._early_at_s and any(each.is_filling for each in sources):
+        if now_s >= self._early_at_s and any(report_source.is_filling for report_source in sources):
             self._deliver_at_s, self._early_at_s = now_s, now_s + _EARLY_S
         # After a failure, retry at every tick. `ReportSender` skips the collectors that are in
         # back-off.
         if now_s >= self._deliver_at_s:
-            outcomes = [each.deliver() for each in self.sources]
+            outcomes = [report_source.deliver() for report_source in self.sources]
             if all(outcomes):
                 self._deliver_at_s = float("inf")
 
     def _configure_process(self, sources: list[ReportSource]) -> None:
-        named = [each.settings for each in sources if each.service and each.settings.enabled]
-        self.sampler.switch(on=any(each.samples for each in named))
+        named = [
+            source.settings for source in sources if source.service and source.settings.enabled
+        ]
+        self.sampler.switch(on=any(settings.samples for settings in named))
         self.tap.configure(*((named[0].log_level, named[0].log_share) if named else (LOGS_OFF, 1)))
         recorders = {
             source.service: source.statements
@@ -200,9 +202,9 @@ class ProcessReporter:
 
     def _gather_lines(self, sources: list[ReportSource]) -> None:
         lines, dropped = self.tap.inbox.take()
-        named = [each for each in sources if each.service and each.settings.enabled]
+        named = [source for source in sources if source.service and source.settings.enabled]
         if named:
-            owners = {each.service: each for each in reversed(named)}
+            owners = {source.service: source for source in reversed(named)}
             named[0].lose("logs", dropped)
             for line in lines:
                 owners.get(line.service, named[0]).add_line(line)
@@ -211,7 +213,9 @@ class ProcessReporter:
         wall_s, readings = time.time(), self.sampler.read()
         for source in sources:
             source.collect(now_s, wall_s, readings)
-        interval_s = min((each.settings.interval for each in sources), default=_FIRST_S)
+        interval_s = min(
+            (report_source.settings.interval for report_source in sources), default=_FIRST_S
+        )
         # Align intervals to the wall clock, like the collector's steps. If very little of this
         # interval is left, merge it into the next, because a rate over so short a time is noise.
         left_s = interval_s - wall_s % interval_s
@@ -222,7 +226,7 @@ class ProcessReporter:
     def _report_now(self, source: ReportSource, *, is_closed: bool) -> None:
         if is_closed:
             with self._lock:
-                self.sources = [each for each in self.sources if each is not source]
+                self.sources = [other for other in self.sources if other is not source]
                 source.stop_following()
                 source.detach()
                 for successor in self.sources:

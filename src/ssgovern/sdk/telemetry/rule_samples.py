@@ -62,9 +62,13 @@ class RuleSampler:
                 ("process.breakers.open", state.open_breakers),
                 ("process.instances.ejected", state.ejected),
             ):
-                for service, count in Counter(each.service for each in breakers).items():
+                for service, count in Counter(breaker.service for breaker in breakers).items():
                     rates[name, (("service", service),)] = count
-        quiet_s = {key: each + period_s for key, each in self._quiet_s.items() if each < ZEROS_S}
+        quiet_s = {
+            key: elapsed_s + period_s
+            for key, elapsed_s in self._quiet_s.items()
+            if elapsed_s < ZEROS_S
+        }
         self._quiet_s = quiet_s | dict.fromkeys(rates, 0.0)
         readings = [Measurement(key[0], rates.get(key, 0.0), key[1]) for key in self._quiet_s]
         if self._looks:

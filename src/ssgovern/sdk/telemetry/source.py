@@ -112,7 +112,7 @@ class ReportSource:
     @property
     def is_filling(self) -> bool:
         """Whether the outboxes are so full that they should be sent before the interval ends."""
-        return any(each.is_filling for each in self._outboxes.values())
+        return any(outbox.is_filling for outbox in self._outboxes.values())
 
     def start(self, settings: ReportSettings) -> None:
         """Begin to look for collectors and to take spans."""
@@ -216,7 +216,7 @@ class ReportSource:
             return
         own = self.service
         by_service: dict[str, list[CallSeries]] = {
-            each: [] for each in (own, *self._rule_samplers) if each
+            name: [] for name in (own, *self._rule_samplers) if name
         }
         for series in drained:
             if service := self._owner_of(series):
@@ -230,7 +230,7 @@ class ReportSource:
             outbox = self._outbox(service)
             state = self.governor.state() if service == own else None
             histograms = self._abandoned.setdefault(service, AbandonedCalls()).settled(
-                [(kind_of(each), each.cells) for each in calls] + tried.get(service, [])
+                [(kind_of(call), call.cells) for call in calls] + tried.get(service, [])
             )
             histograms += standing_of(state.called if state else (), attempts)
             if histograms:
@@ -256,7 +256,7 @@ class ReportSource:
         # Only one process reports the machine's samples: the one that holds the claim. Processes of
         # different clusters may share a machine, and each cluster needs its own samples. So the
         # claim's name includes the cluster's id. Collectors of two clusters may have the same id.
-        collector = min((each.id for each in self.finder.endpoints), default="")
+        collector = min((endpoint.id for endpoint in self.finder.endpoints), default="")
         cluster = collector and f"{self.finder.cluster_id.hex()} {collector}"
         is_able = self.settings.samples and self._courier.is_accepted and cluster
         if is_able and self.claim.acquire(f"{cluster} {self.namespace} {self._machine_name}"):

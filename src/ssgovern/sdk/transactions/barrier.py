@@ -183,7 +183,7 @@ async def _complete(
     is_wide_do = is_wide and passage.order == "do"
     if is_wide_do and passage.checksum:
         rows = map(_row_of, (await database.run(_ROWS[True], passage.key)).rows)
-        if any(each.state != "undone" and _has_other_steps(each, passage) for each in rows):
+        if any(row.state != "undone" and _has_other_steps(row, passage) for row in rows):
             raise _reused(passage)
     if is_wide_do and passage.result:
         done = await database.run(_COMPLETE_WITH_RESULT, passage.result.decode(), *values)
@@ -244,7 +244,7 @@ async def clean(
             delete = f"delete from ssg_barrier where at < ? and tx in ({', '.join('?' * len(ids))})"
             await database.begin()
             async with ending(database):
-                result = await database.run(delete, before_s, *(prefix + each for each in ids))
+                result = await database.run(delete, before_s, *(prefix + suffix for suffix in ids))
             deleted += result.changed
 
 

@@ -33,9 +33,9 @@ CREATE = {
     # MySQL's text would take `Order-1` and `order-1` for the same id.
     MYSQL: f"create table if not exists ssg_barrier (tx varbinary(512), {_COLUMNS}) engine=InnoDB",
 }
-_ALTER_ONCE = (f"alter table ssg_barrier {', '.join(f'add column {each}' for each in _ADDED)}",)
+_ALTER_ONCE = (f"alter table ssg_barrier {', '.join(f'add column {column}' for column in _ADDED)}",)
 _ALTER = {
-    SQLITE: tuple(f"alter table ssg_barrier add column {each}" for each in _ADDED),
+    SQLITE: tuple(f"alter table ssg_barrier add column {column}" for column in _ADDED),
     POSTGRESQL: _ALTER_ONCE,
     MYSQL: _ALTER_ONCE,
 }

@@ -253,7 +253,9 @@ class Coordinator:
 
     async def count_stuck(self) -> Counter[str]:
         """Count the stuck transactions by initiator."""
-        return sum((Counter(each.stuck) for each in await self.listings("count_stuck")), Counter())
+        return sum(
+            (Counter(listing.stuck) for listing in await self.listings("count_stuck")), Counter()
+        )
 
     async def _about(
         self, name: str, operation: str, request: Message, answer: type[M], wait_ms: int = 0

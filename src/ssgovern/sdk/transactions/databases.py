@@ -380,7 +380,7 @@ def database_of(db: Any, *, may_suspend: bool) -> LocalDatabase:
 
 def is_passing(error: Exception) -> bool:
     """Whether a database's error is one that a repeat may not meet, such as a deadlock."""
-    return any(each.__name__ in _PASSING for each in type(error).__mro__)
+    return any(kind.__name__ in _PASSING for kind in type(error).__mro__)
 
 
 def is_error(error: BaseException | None, sqlstate: str, words: re.Pattern[str]) -> bool:
@@ -396,8 +396,8 @@ def is_error(error: BaseException | None, sqlstate: str, words: re.Pattern[str])
 def columns_of(row: Any) -> list[Any]:
     """Return the values of a row, whatever kind of rows the program has asked for."""
     return [
-        bytes(each).decode() if isinstance(each, bytes | bytearray | memoryview) else each
-        for each in (row.values() if isinstance(row, Mapping) else row)
+        bytes(value).decode() if isinstance(value, bytes | bytearray | memoryview) else value
+        for value in (row.values() if isinstance(row, Mapping) else row)
     ]
 
 
@@ -411,7 +411,7 @@ def _inside_transaction(cause: str = "") -> InvalidArgumentError:
 
 
 def _adapter_of(db: Any) -> LocalDatabase | None:
-    packages = [each.__module__.partition(".")[0] for each in type(db).__mro__]
+    packages = [kind.__module__.partition(".")[0] for kind in type(db).__mro__]
     if "django" in packages and hasattr(db, "vendor"):
         return _Django(db, db.vendor, is_async=False)
     if "asyncpg" in packages and hasattr(db, "is_in_transaction"):
@@ -424,7 +424,7 @@ def _adapter_of(db: Any) -> LocalDatabase | None:
         db = db() if callable(db) else db
         dialect = (db.get_bind() if hasattr(db, "get_bind") else db).dialect
         return _SqlAlchemy(db, dialect.name, is_async=is_async)
-    driver = next((each for each in packages if each in _DIALECTS), None)
+    driver = next((package for package in packages if package in _DIALECTS), None)
     return None if driver is None else _DbApi(db, driver, is_async=is_async)
 
 

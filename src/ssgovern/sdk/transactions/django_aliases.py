@@ -30,7 +30,7 @@ def other_aliases_watched(own: str) -> Iterator[None]:
 
     connections = import_module("django.db").connections
     with ExitStack() as watching:
-        for alias in (each for each in connections if each != own):
+        for alias in (connection for connection in connections if connection != own):
             # An alias whose driver is not installed cannot be written to either.
             with suppress(import_module("django.core.exceptions").ImproperlyConfigured):
                 # `execute_wrapper` removes the last wrapper, which may be one that the block added.

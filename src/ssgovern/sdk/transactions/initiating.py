@@ -286,13 +286,13 @@ class Initiator:
         try:
             async with asyncio.TaskGroup() as tasks:
                 asked = [
-                    tasks.create_task(self._coordinator.status(each, resource=resource))
-                    for each in ids
+                    tasks.create_task(self._coordinator.status(transaction_id, resource=resource))
+                    for transaction_id in ids
                 ]
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
-        statuses = (each.result() for each in asked)
-        return [each.id for each in statuses if each.state in (pb.UNKNOWN, *ENDED)]
+        statuses = (task.result() for task in asked)
+        return [status.id for status in statuses if status.state in (pb.UNKNOWN, *ENDED)]
 
 
 def reason_of(error: BaseException) -> str:

@@ -153,20 +153,24 @@ class Participant:
                 self._serve(self._worker), name="ssgovern worker", context=contextvars.Context()
             )
             client.cancel_on_close(task)
-        timeouts_s = (each.timeout_s or limits.ORDER_LEASE_MS / 1000 for each in offered.values())
+        timeouts_s = (
+            served.timeout_s or limits.ORDER_LEASE_MS / 1000 for served in offered.values()
+        )
         client.finish_on_close(self._worker.finish, max(timeouts_s))
         # The slots bound the orders, so the worker's own bound must never be reached first.
-        self._worker.room = sum(2 * each.slot_count for each in offered.values()) + _TASKS
+        self._worker.room = sum(2 * served.slot_count for served in offered.values()) + _TASKS
         self._worker.offer(
             pb.Offer(
                 namespace=client.namespace,
                 resource=name,
                 process=self._process,
                 lanes=self._lanes,
-                slots=each.slot_count,
-                lease_ms=round((each.timeout_s + _LEASE_MARGIN_S) * 1000) if each.timeout_s else 0,
+                slots=served.slot_count,
+                lease_ms=round((served.timeout_s + _LEASE_MARGIN_S) * 1000)
+                if served.timeout_s
+                else 0,
             )
-            for name, each in offered.items()
+            for name, served in offered.items()
         )
 
     async def _serve(self, worker: Worker) -> None:

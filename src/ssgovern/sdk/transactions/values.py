@@ -43,8 +43,11 @@ class StepResults(dict[str, Any]):
 def results_from(results: Iterable[pb.StepResult]) -> StepResults:
     """Decode results."""
     return StepResults(
-        (each.resource + f"#{each.occurrence}" * (each.occurrence > 1), json.loads(each.value))
-        for each in results
+        (
+            result.resource + f"#{result.occurrence}" * (result.occurrence > 1),
+            json.loads(result.value),
+        )
+        for result in results
     )
 
 

@@ -129,7 +129,7 @@ class Worker:
                 work = self._nodes[node] = _NodeWork(node)
                 tasks.create_task(self._keep_polling(work, tasks), name="orders")
                 tasks.create_task(self._keep_answering(work), name="answers")
-        for node in [each for each in self._nodes if each not in live]:
+        for node in [node_id for node_id in self._nodes if node_id not in live]:
             work = self._nodes.pop(node)
             work.is_live = False
             work.may_poll.set()

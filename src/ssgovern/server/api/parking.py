@@ -34,7 +34,9 @@ _EVENTS_MAX = 1024
 """The maximum number of ready sockets that one `epoll` call returns."""
 _READ_BYTES, _STREAM_READ_BYTES = 512, 2_048
 """A read of this size ends the parking. A stream's confirmations are JSON, and so longer."""
-_IDLE_TYPES = tuple(each.to_bytes(2) for each in (MessageType.HEARTBEAT, MessageType.APPLIED))
+_IDLE_TYPES = tuple(
+    message_type.to_bytes(2) for message_type in (MessageType.HEARTBEAT, MessageType.APPLIED)
+)
 
 
 class Parkable(Protocol):

@@ -113,7 +113,9 @@ class PausedMembers:
                 try:
                     async with asyncio.timeout(_DECIDE_S):
                         is_paused = await _is_acknowledging(transport)
-                        clients = [await self._list(one, stack) for one in members if is_paused]
+                        clients = [
+                            await self._list(member, stack) for member in members if is_paused
+                        ]
                 finally:
                     expire()
                 if is_paused and await _has_continued(kept):

@@ -12,7 +12,7 @@ _LATE_SHARE = 1.5
 
 def backup_age(facts: Mapping[int, NodeFacts]) -> BackupAge:
     """Return the youngest age that a node knows: the others may have been down at the time."""
-    knowing = [each for each in facts.values() if each.HasField("backup")]
+    knowing = [node for node in facts.values() if node.HasField("backup")]
     ages = [max(0, e.answered_ms - e.backup.taken_ms) for e in knowing if e.backup.taken_ms]
     return min(ages) if ages else "never" if knowing else "unknown"
 
@@ -22,22 +22,22 @@ def check_backups(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
     age, interval_ms = backup_age(facts), _interval_ms(facts)
     if isinstance(age, int) and 0 < interval_ms * _LATE_SHARE < age:
         yield found("backup-late", "warning", age=span(age), interval=span(interval_ms))
-    for node, each in sorted(facts.items()):
-        if each.backup.failure:
+    for node, node_facts in sorted(facts.items()):
+        if node_facts.backup.failure:
             wording = "backup-failed"
-            if each.backup.lacks_space:
+            if node_facts.backup.lacks_space:
                 wording += ".space"
-            elif each.backup.lacks_cluster:
+            elif node_facts.backup.lacks_cluster:
                 wording += ".cluster"
-            yield found(wording, "warning", [node], each.backup.failure)
+            yield found(wording, "warning", [node], node_facts.backup.failure)
 
 
 def advise_backups(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
     """Advise a cluster that has never had a backup, and has none scheduled."""
-    is_scheduled = any(each.settings.get("backup.dir") for each in facts.values())
+    is_scheduled = any(node.settings.get("backup.dir") for node in facts.values())
     if backup_age(facts) == "never" and _interval_ms(facts) and not is_scheduled:
         remedy = "set backup.dir on a node for daily backups, or run `ss-govern backup FILE`."
-        if any(each.settings.get("cluster.peers") for each in facts.values()):
+        if any(node.settings.get("cluster.peers") for node in facts.values()):
             remedy += " With the Helm chart, set backups.enabled=true instead."
         yield Finding("backup-none", "advice", "no backup has been recorded", remedy)
 

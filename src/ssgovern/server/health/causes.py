@@ -23,7 +23,7 @@ _WITH_REMEDY = (
 
 def cause_among(causes: Container[str]) -> str:
     """Return the first of these causes that has a remedy of its own, or nothing."""
-    return next((each.value for each in _WITH_REMEDY if each in causes), "")
+    return next((cause.value for cause in _WITH_REMEDY if cause in causes), "")
 
 
 def remedy_for(cause: str) -> str:
@@ -45,18 +45,20 @@ def rejections(facts: Mapping[int, NodeFacts]) -> dict[int, Finding]:
 def with_causes(findings: Sequence[Finding]) -> Iterator[Finding]:
     """Give a node that is away, but runs, the remedy for its cause instead of "replace it"."""
     remedies = {
-        (node,): each.remedy
-        for each in findings
-        if each.check in ("other-cluster", *WITHDRAWALS)
-        or (each.check == "unreachable" and each.cause)
-        for node in each.nodes
+        (node,): finding.remedy
+        for finding in findings
+        if finding.check in ("other-cluster", *WITHDRAWALS)
+        or (finding.check == "unreachable" and finding.cause)
+        for node in finding.nodes
     }
     rejected = [away.nodes for away in findings if away.check == "node-away" and away.cause]
-    for each in findings:
-        if each.check == "rejected-node" and each.nodes in rejected:
+    for finding in findings:
+        if finding.check == "rejected-node" and finding.nodes in rejected:
             continue
-        if each.check == "node-away" and not each.cause and each.nodes in remedies:
-            remedy = f"node {each.nodes[0]} runs, but cannot take part: {remedies[each.nodes]}"
-            yield replace(each, remedy=remedy, chinese=None)
+        if finding.check == "node-away" and not finding.cause and finding.nodes in remedies:
+            remedy = (
+                f"node {finding.nodes[0]} runs, but cannot take part: {remedies[finding.nodes]}"
+            )
+            yield replace(finding, remedy=remedy, chinese=None)
         else:
-            yield each
+            yield finding

@@ -44,12 +44,12 @@ def check_list(status: ClusterStatus, facts: Facts) -> Iterator[Finding]:
     yield from _merged(
         {
             node: [
-                *_storage(each),
-                *_process(each),
-                *_security(each),
-                *_settings(each.settings, is_clustered=is_clustered),
+                *_storage(node_facts),
+                *_process(node_facts),
+                *_security(node_facts),
+                *_settings(node_facts.settings, is_clustered=is_clustered),
             ]
-            for node, each in facts.items()
+            for node, node_facts in facts.items()
         }
     )
     yield from _layout(status, facts)
@@ -63,7 +63,7 @@ def check_list(status: ClusterStatus, facts: Facts) -> Iterator[Finding]:
 def _refused_clients(facts: Facts) -> Iterator[Finding]:
     """This is only advice, because anybody can cause a refusal."""
     by_port: dict[str, set[str]] = {}
-    for client in (client for each in facts.values() for client in each.refused_clients):
+    for client in (client for node in facts.values() for client in node.refused_clients):
         if not (client.rules_item or client.has_stopped_listening):
             line = f"{client.name or 'a client'} at {client.address}: {client.reason or 'refused'}"
             by_port.setdefault(client.port, set()).add(line)
@@ -76,8 +76,8 @@ def _refused_clients(facts: Facts) -> Iterator[Finding]:
 def _merged(of_nodes: Mapping[int, Iterable[Finding]]) -> Iterator[Finding]:
     details: dict[Finding, dict[int, str]] = {}
     for node, findings in of_nodes.items():
-        for each in findings:
-            details.setdefault(replace(each, detail=""), {})[node] = each.detail
+        for node_finding in findings:
+            details.setdefault(replace(node_finding, detail=""), {})[node] = node_finding.detail
     for finding, of in details.items():
         values = grouped(of)
         yield replace(
@@ -188,7 +188,9 @@ def _security(facts: NodeFacts) -> Iterator[Finding]:
             remedy += " From 0.10 on, a node needs either TLS or listen.trusted_network."
         yield Finding("tls-off", level, "TLS is off", remedy)
     if facts.certificates:
-        left_ms = min(each.not_after_ms for each in facts.certificates) - facts.answered_ms
+        left_ms = (
+            min(certificate.not_after_ms for certificate in facts.certificates) - facts.answered_ms
+        )
         # A node that has reloaded its certificate before probably gets new ones automatically.
         is_urgent = left_ms < 7 * _DAY_MS and not machine.certificate_reloads
         if 0 < left_ms < 30 * _DAY_MS:
@@ -229,7 +231,7 @@ def _security(facts: NodeFacts) -> Iterator[Finding]:
         yield Finding("sso-roles", "warning", problem, remedy)
     for key, value in sorted(settings.items()):
         is_list = key == "http.trusted_proxies" or key.endswith(".allowed_networks")
-        if is_list and any(each.strip().endswith("/0") for each in value.split(",")):
+        if is_list and any(part.strip().endswith("/0") for part in value.split(",")):
             remedy = "list only your own networks."
             yield Finding("any-address", "warning", f"{key} trusts every address", remedy, value)
 
@@ -293,7 +295,7 @@ def _layout(status: ClusterStatus, facts: Facts) -> Iterator[Finding]:
         remedy = "for production, use three machines, so that the cluster survives the loss of one."
         yield Finding("too-few-nodes", "advice", "there are fewer than three machines", remedy)
         return
-    host_names = {node: each.machine.host_name for node, each in facts.items()}
+    host_names = {node: node_facts.machine.host_name for node, node_facts in facts.items()}
     voters = [node for node in status.nodes if node.candidate]
     zones = {node.node_id: node.zone for node in status.nodes}
     remedy = "put the candidates into three zones, and set node.zone on every node."
@@ -352,8 +354,8 @@ def _replication(status: ClusterStatus) -> Iterator[Finding]:
 def _peers(facts: Facts) -> Iterator[Finding]:
     far = {
         link.node_id: f"{link.round_trip_us // 1000} ms from node {node}"
-        for node, each in facts.items()
-        for link in each.links
+        for node, node_facts in facts.items()
+        for link in node_facts.links
         if link.round_trip_us > _ROUND_TRIP_MS_MAX * 1000
     }
     if far:
@@ -366,9 +368,13 @@ def _peers(facts: Facts) -> Iterator[Finding]:
             tuple(sorted(far)),
         )
     rejected = {
-        node: why for each in facts.values() for node, why in each.machine.rejected_nodes.items()
+        node: why
+        for node_facts in facts.values()
+        for node, why in node_facts.machine.rejected_nodes.items()
     }
-    causes = {n: c for each in facts.values() for n, c in each.machine.rejected_causes.items()}
+    causes = {
+        n: c for node_facts in facts.values() for n, c in node_facts.machine.rejected_causes.items()
+    }
     explained = rejections(facts)
     for node, why in sorted(rejected.items()):
         problem = f"a process that connected as node {node} was rejected"
@@ -387,9 +393,13 @@ def check_access(
     actions = {
         role.name: {a for grant in role.grants for a in grant.actions} for role in state.roles
     }
-    actions |= {name: set(each) for name, each in built_in.items()}
-    yield from _merged({node: _anonymous(each.settings, actions) for node, each in facts.items()})
-    yield from _merged({node: _plain_ports(each.settings) for node, each in facts.items()})
+    actions |= {name: set(names) for name, names in built_in.items()}
+    yield from _merged(
+        {node: _anonymous(node_facts.settings, actions) for node, node_facts in facts.items()}
+    )
+    yield from _merged(
+        {node: _plain_ports(node_facts.settings) for node, node_facts in facts.items()}
+    )
     yield from check_tokens(state.tokens, facts, now_ms)
     yield from check_restores(state)
 
@@ -400,12 +410,12 @@ def check_denials(entries: Iterable[AuditEntry], now_ms: int) -> Iterator[Findin
     The console does not count: a person sees the denial there, and may only have followed a link.
     """
     denied = Counter(
-        (each.who, each.action)
-        for each in entries
-        if each.outcome == "permission_denied"
-        and now_ms - each.time_ms < _DAY_MS / 24
-        and each.action not in _LOOKUPS
-        and each.way != "console"
+        (entry.who, entry.action)
+        for entry in entries
+        if entry.outcome == "permission_denied"
+        and now_ms - entry.time_ms < _DAY_MS / 24
+        and entry.action not in _LOOKUPS
+        and entry.way != "console"
     )
     if often := [f"{who}: {what}, {n} times" for (who, what), n in denied.most_common(5) if n > 2]:
         problem = "clients were repeatedly denied a request in the last hour"

@@ -106,8 +106,8 @@ class Health(NamedTuple):
 
 def rated(findings: Iterable[Finding], versions: Mapping[int, str], if_good: str) -> Health:
     """Return the rating. `if_good` is the sentence of a good cluster."""
-    ordered = tuple(sorted(findings, key=lambda each: LEVELS.index(each.level)))
-    reasons = dict.fromkeys(each.problem for each in ordered if each.changes_rating)
+    ordered = tuple(sorted(findings, key=lambda finding: LEVELS.index(finding.level)))
+    reasons = dict.fromkeys(finding.problem for finding in ordered if finding.changes_rating)
     if not reasons:
         return Health("good", if_good, ordered, versions)
     word: HealthRating = "bad" if ordered[0].level == "bad" else "degraded"
@@ -131,13 +131,13 @@ def from_wire(messages: Sequence[health_pb2.HealthFinding]) -> list[Finding]:
     """Convert findings from their wire form. An unknown level counts as a warning."""
     return [
         Finding(
-            each.check,
-            next((level for level in LEVELS if level == each.level), "warning"),
-            each.problem,
-            each.remedy,
-            each.detail,
-            tuple(each.nodes),
-            cause=each.cause,
+            finding.check,
+            next((level for level in LEVELS if level == finding.level), "warning"),
+            finding.problem,
+            finding.remedy,
+            finding.detail,
+            tuple(finding.nodes),
+            cause=finding.cause,
         )
-        for each in messages
+        for finding in messages
     ]

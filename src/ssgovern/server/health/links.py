@@ -25,8 +25,8 @@ def check_links(
     """Check the nodes' attempts to dial each other."""
     failed: dict[int, dict[int, LinkFacts]] = {}
     reaching: dict[int, list[int]] = {}
-    for source, each in facts.items():
-        for link in each.links:
+    for source, node_facts in facts.items():
+        for link in node_facts.links:
             if link.failure:
                 failed.setdefault(link.node_id, {})[source] = link
             else:
@@ -78,8 +78,8 @@ def check_packet_loss(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
     """Name the node that all lossy links have in common, or else all of their ends."""
     lossy = {
         (source, link.node_id): link.lost_percent
-        for source, each in sorted(facts.items())
-        for link in each.links
+        for source, node in sorted(facts.items())
+        for link in node.links
         if link.lost_percent >= _LOST_PERCENT_MIN
     }
     if not lossy:

@@ -40,12 +40,12 @@ _MAY_DIFFER = (
 
 def facts_of(reports: Sequence[NodeReport]) -> dict[int, NodeFacts]:
     """Return the facts of the nodes that have answered."""
-    return {each.node_id: each.facts for each in reports if not each.error}
+    return {report.node_id: report.facts for report in reports if not report.error}
 
 
 def versions_of(reports: Sequence[NodeReport]) -> dict[int, str]:
     """Return the software version of each node that has answered."""
-    return {each.node_id: each.facts.status.version for each in reports if not each.error}
+    return {report.node_id: report.facts.status.version for report in reports if not report.error}
 
 
 def check_nodes(reports: Sequence[NodeReport], live: Sequence[int]) -> Iterator[Finding]:
@@ -55,7 +55,7 @@ def check_nodes(reports: Sequence[NodeReport], live: Sequence[int]) -> Iterator[
     yield from check_packet_loss(facts)
     yield from check_keys(facts)
     yield from _certificates(facts)
-    yield from _clocks([each for each in reports if each.node_id in facts])
+    yield from _clocks([node_report for node_report in reports if node_report.node_id in facts])
     for report in reports:
         if not report.error:
             yield from _resources(report.node_id, report.facts)
@@ -74,7 +74,7 @@ def check_withdrawn(reports: Sequence[NodeReport]) -> Iterator[Finding]:
     """Say why nodes that run have given up their roles."""
     for node, facts in facts_of(reports).items():
         findings = _resources(node, facts)
-        yield from (each for each in findings if each.check in WITHDRAWALS)
+        yield from (finding for finding in findings if finding.check in WITHDRAWALS)
 
 
 def _ended_protection(facts: Facts) -> Iterator[Finding]:
@@ -91,8 +91,8 @@ def _ended_protection(facts: Facts) -> Iterator[Finding]:
 
 def check_keys(facts: Facts) -> Iterator[Finding]:
     """Check that every node can decrypt what is stored, and what any node would encrypt."""
-    held = {node: list(each.keys.held) for node, each in facts.items()}
-    used = {key for each in facts.values() for key in each.keys.used}
+    held = {node: list(node_facts.keys.held) for node, node_facts in facts.items()}
+    used = {key for node in facts.values() for key in node.keys.used}
     first = {keys[0] for keys in held.values() if keys}
     detail = "key ids of " + by_node({node: " ".join(keys) for node, keys in held.items()})
     if lacking := [node for node, keys in held.items() if not used <= set(keys)]:
@@ -108,9 +108,9 @@ def check_keys(facts: Facts) -> Iterator[Finding]:
 
 def _certificates(facts: Facts) -> Iterator[Finding]:
     ending: dict[str, dict[int, tuple[int, str]]] = {}
-    for node, each in facts.items():
-        for position, certificate in enumerate(each.certificates):
-            left_ms = certificate.not_after_ms - each.answered_ms
+    for node, node_facts in facts.items():
+        for position, certificate in enumerate(node_facts.certificates):
+            left_ms = certificate.not_after_ms - node_facts.answered_ms
             if left_ms <= _renewal_due_ms(certificate):
                 wording = "certificate-expiry" + (".issuer" if position else "")
                 wording += ".over" if left_ms <= 0 else ""
@@ -134,7 +134,9 @@ def _renewal_due_ms(certificate: CertificateFacts) -> float:
 
 def _clocks(reports: Sequence[NodeReport]) -> Iterator[Finding]:
     """Compare each clock with the median. A slow response widens the bounds, and is no skew."""
-    ordered = sorted(reports, key=lambda each: each.ahead_ms_min + each.ahead_ms_max)
+    ordered = sorted(
+        reports, key=lambda node_report: node_report.ahead_ms_min + node_report.ahead_ms_max
+    )
     for report in reports:
         median = ordered[(len(ordered) - 1) // 2]
         ahead_ms = report.ahead_ms_min - median.ahead_ms_max
@@ -179,16 +181,16 @@ def _resources(node: int, facts: NodeFacts) -> Iterator[Finding]:
 def _shortages(facts: NodeFacts) -> dict[str, str]:
     """Describe what each recent shortage has done to clients."""
     effects: dict[str, list[str]] = {}
-    for each in facts.overloads:
+    for node_facts in facts.overloads:
         effect = f"clients waited for over {span(limits.OVERLOAD_DELAY_MS)}"
-        if each.port:
-            effect = f"{each.port} turned away {each.turned_away} attempts"
-        effects.setdefault(each.shortage, []).append(effect)
+        if node_facts.port:
+            effect = f"{node_facts.port} turned away {node_facts.turned_away} attempts"
+        effects.setdefault(node_facts.shortage, []).append(effect)
     return {shortage: "; ".join(texts) for shortage, texts in effects.items()}
 
 
 def _secrets(facts: Facts) -> Iterator[Finding]:
-    marks = {node: " ".join(each.secrets.marks) for node, each in facts.items()}
+    marks = {node: " ".join(node_facts.secrets.marks) for node, node_facts in facts.items()}
     if len(grouped(marks)) > 1:
         yield found("secrets-differ", "warning", detail=f"fingerprints of {by_node(marks)}")
 
@@ -196,13 +198,17 @@ def _secrets(facts: Facts) -> Iterator[Finding]:
 def _settings(facts: Facts) -> Iterator[Finding]:
     # A machine's further processes derive their settings from its first, which has the lowest id.
     machines: dict[str | int, int] = {}
-    for node, each in sorted(facts.items()):
-        machines.setdefault(each.settings.get("node.machine") or node, node)
+    for node, node_facts in sorted(facts.items()):
+        machines.setdefault(node_facts.settings.get("node.machine") or node, node)
     settings = {node: facts[node].settings for node in machines.values()}
-    for key in sorted({key for each in settings.values() for key in each}):
+    for key in sorted({key for scalar_map in settings.values() for key in scalar_map}):
         if any(fnmatchcase(key, pattern) for pattern in _MAY_DIFFER):
             continue
-        values = {node: each[key] for node, each in settings.items() if _applies(key, each)}
+        values = {
+            node: scalar_map[key]
+            for node, scalar_map in settings.items()
+            if _applies(key, scalar_map)
+        }
         if key.endswith(".port"):
             values = {node: "off" if port == "0" else "on" for node, port in values.items()}
         if len({_comparable(value) for value in values.values()}) > 1:

@@ -22,7 +22,7 @@ _BOUNDS = {
 
 def check_polling_spread(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
     """Report the nodes that no program of a large fleet uses."""
-    programs = {n: each.polling.programs for n, each in facts.items() if each.polling.programs_max}
+    programs = {n: node.polling.programs for n, node in facts.items() if node.polling.programs_max}
     unused = [
         node
         for node, count in programs.items()
@@ -35,7 +35,7 @@ def check_polling_spread(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
 
 def check_streams(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
     """Name the starters that poll, because a proxy has kept them from opening a stream."""
-    named = {node: each.polling.without_upgrade for node, each in facts.items()}
+    named = {node: node_facts.polling.without_upgrade for node, node_facts in facts.items()}
     if nodes := [node for node, programs in named.items() if programs]:
         detail = ", ".join(sorted({program for node in nodes for program in named[node]}))
         yield found("polling-upgrade", "advice", nodes, detail)
@@ -43,20 +43,31 @@ def check_streams(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
 
 def check_polling_room(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
     """Report the nodes that refuse programs, or else a cluster that soon may."""
-    polled = {node: each.polling for node, each in facts.items() if each.polling.programs_max}
+    polled = {
+        node: node_facts.polling
+        for node, node_facts in facts.items()
+        if node_facts.polling.programs_max
+    }
     if not polled:
         return
-    detail = by_node({n: f"{each.programs} of {each.programs_max}" for n, each in polled.items()})
-    if refusing := [node for node, each in polled.items() if each.refused]:
+    detail = by_node(
+        {
+            n: f"{node_facts.programs} of {node_facts.programs_max}"
+            for n, node_facts in polled.items()
+        }
+    )
+    if refusing := [node for node, node_facts in polled.items() if node_facts.refused]:
         bound = _bound(polled[refusing[0]].bound)
         yield found("polling-room.full", "degraded", refusing, detail, bound=bound)
         return
     machines: Counter[str | int] = Counter()
-    for node, each in polled.items():
-        machines[facts[node].settings.get("node.machine") or node] += each.programs_max
+    for node, node_facts in polled.items():
+        machines[facts[node].settings.get("node.machine") or node] += node_facts.programs_max
     is_alone = len(machines) == 1
     room = machines.total() - (0 if is_alone else max(machines.values()))
-    if (programs := sum(each.programs for each in polled.values())) > room * _FULL_SHARE:
+    if (
+        programs := sum(node_facts.programs for node_facts in polled.values())
+    ) > room * _FULL_SHARE:
         yield found(
             "polling-room.alone" if is_alone else "polling-room",
             "degraded",
@@ -64,7 +75,9 @@ def check_polling_room(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
             detail,
             programs=programs,
             percent=100 * programs // room,
-            bound=_bound(min(polled.values(), key=lambda each: each.programs_max).bound),
+            bound=_bound(
+                min(polled.values(), key=lambda node_facts: node_facts.programs_max).bound
+            ),
         )
 
 

@@ -41,7 +41,7 @@ def check_tokens(tokens: Iterable[AccessToken], facts: Facts, now_ms: int) -> It
 def _refusals(token_id: str, facts: Facts) -> int:
     return sum(
         refused.count
-        for each in facts.values()
-        if (refused := each.expired_tokens.get(token_id))
-        and each.answered_ms - refused.last_ms < _REFUSED_LATELY_MS
+        for node in facts.values()
+        if (refused := node.expired_tokens.get(token_id))
+        and node.answered_ms - refused.last_ms < _REFUSED_LATELY_MS
     )

@@ -42,7 +42,7 @@ _ORDINAL = re.compile(r"-(\d{1,3})$")
 
 def founder_id(config: ServerConfig) -> int:
     """Return this node's place in `cluster.peers`, from 1; or 0 if it is not listed."""
-    peers = [each.folded for each in parse_seeds(config.cluster.peers)]
+    peers = [seed.folded for seed in parse_seeds(config.cluster.peers)]
     own = parse_address(config.listen.advertise).folded
     return peers.index(own) + 1 if own in peers else 0
 

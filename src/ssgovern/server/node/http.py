@@ -126,7 +126,9 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
 
 
 def _ports(config: ServerConfig) -> NodePorts:
-    sections = {name: (each.hosts, each.port) for name, each in config.protocols.items()}
+    sections = {
+        name: (protocol.hosts, protocol.port) for name, protocol in config.protocols.items()
+    }
     sections["native"] = config.listen.hosts, config.listen.port
     sections["http"] = config.http.hosts, config.http.port
     return NodePorts(
@@ -148,7 +150,9 @@ def _names(config: ServerConfig) -> tuple[str, ...]:
 
 def _of_capabilities(node: Node) -> Families:
     if node.listening:
-        for capability, families in with_component(NodeComponents, lambda each: each.metrics):
+        for capability, families in with_component(
+            NodeComponents, lambda components: components.metrics
+        ):
             yield from families(node.server.services[capability.name])
 
 

@@ -75,7 +75,7 @@ async def serving(
             name: _context(name, node, config, runtime, services, items, keys, start)
             for name in config.protocols
         }
-        node.protocol_responses = {name: each.responses for name, each in contexts.items()}
+        node.protocol_responses = {name: context.responses for name, context in contexts.items()}
         node.push.applied.unconfirmed_ports = partial(_reading_ports, services, items)
         node.push.applied.foreign_followers = partial(_followers, contexts.values())
         node.push.applied.foreign_readers = partial(_readers, contexts.values())
@@ -114,22 +114,24 @@ def _followers(
     contexts: Iterable[ProtocolContext], topic: ServiceKey
 ) -> Iterator[applied_pb2.ServiceSubscriber]:
     capability, group = split_group(topic.group)
-    for each in contexts:
-        if capability == ItemCopy.capability and each.item_followers is not None:
-            yield from each.item_followers(topic._replace(group=group))
-        elif not capability and each.service_subscribers is not None:
-            yield from each.service_subscribers(topic)
+    for context in contexts:
+        if capability == ItemCopy.capability and context.item_followers is not None:
+            yield from context.item_followers(topic._replace(group=group))
+        elif not capability and context.service_subscribers is not None:
+            yield from context.service_subscribers(topic)
 
 
 def _readers(
     contexts: Iterable[ProtocolContext], topic: ServiceKey
 ) -> Iterator[applied_pb2.ServiceSubscriber]:
-    return (row for each in contexts for row in each.clients.readers_of(topic, each.name))
+    return (row for context in contexts for row in context.clients.readers_of(topic, context.name))
 
 
 def _token_users(node_id: int, contexts: Iterable[ProtocolContext]) -> Iterator[tuple[str, bytes]]:
-    clients = (client for each in contexts for port in each.clients.connected for client in port())
-    for number, principal in enumerate(each.caller.principal for each in clients):
+    clients = (
+        client for context in contexts for port in context.clients.connected for client in port()
+    )
+    for number, principal in enumerate(client.caller.principal for client in clients):
         if principal is not None and principal.credential.startswith(TOKEN):
             # The asker merges equal ids from all nodes, as those of one session.
             yield principal.credential.removeprefix(TOKEN), (node_id << 32 | number).to_bytes(8)

@@ -57,7 +57,7 @@ async def _check(config: ServerConfig) -> str:
         for section, host, port in (
             ("listen", config.listen.host, config.listen.port),
             ("http", config.http.host, config.http.port),
-            *((name, each.host, each.port) for name, each in config.protocols.items()),
+            *((name, protocol.host, protocol.port) for name, protocol in config.protocols.items()),
         ):
             with _noted(faults):
                 await _check_address(section, host, port)
@@ -94,7 +94,7 @@ def _check_directory(key: str, path: Path, ours: str) -> None:
     if not there.is_dir():
         raise ConfigError(f"{key} = {str(path)!r}: {there} is no directory", key=key)
     inside = there.glob(ours) if there == path.absolute() else ()
-    closed = next((each for each in (there, *inside) if not os.access(each, _WRITABLE)), None)
+    closed = next((file for file in (there, *inside) if not os.access(file, _WRITABLE)), None)
     if closed is not None:
         raise ConfigError(
             f"{key} = {str(path)!r}: this user cannot write {closed}: run the check as the user of"

@@ -47,10 +47,15 @@ from ssgovern.server.service.roles import ACTIONS, BUILT_IN, role_named
 from ssgovern.server.service.token_uses import TokenUseTracker
 from ssgovern.wire.pb import model_pb2, native_pb2
 
-TO_READ = {each.name: each.reads or ADMIN for each in installed(NodeComponents).values()}
+TO_READ = {
+    components.name: components.reads or ADMIN for components in installed(NodeComponents).values()
+}
 """The action required to read a topic, by capability name."""
 _ON_STORED_DATA = frozenset(
-    action for each in installed(NodeComponents).values() if each.part for action in each.actions
+    action
+    for components in installed(NodeComponents).values()
+    if components.part
+    for action in components.actions
 )
 """The actions on what capabilities store, such as configuration items.
 
@@ -193,15 +198,19 @@ class Access:
         self.has_imported_users = any(user.is_as_in_nacos for user in state.users.values())
         was_enforced = self.enforced
         self.enforced = was_enforced or bool(state)
-        changed = [each for each in self._principals.values() if self._update(each)]
+        changed = [principal for principal in self._principals.values() if self._update(principal)]
         self._notify(changed, always=self.enforced != was_enforced)
 
     def expire_tokens(self) -> None:
         """Invalidate expired tokens and outdated node tokens. Call about once a second."""
         if self._expiring:
             now_ms = self._wall_ms()
-            over = [each for each in self._expiring.values() if each.expires_at_ms <= now_ms]
-            self._notify([each for each in over if self._update(each)])
+            over = [
+                principal
+                for principal in self._expiring.values()
+                if principal.expires_at_ms <= now_ms
+            ]
+            self._notify([principal for principal in over if self._update(principal)])
         if self.nodes is not None and self._nodes:
             gone = [verified for verified in self._nodes if not self.nodes.holds(verified)]
             for verified in gone:
@@ -210,7 +219,9 @@ class Access:
 
     def _notify(self, changed: Sequence[Principal], *, always: bool = False) -> None:
         copies = [
-            self._plain[each.credential] for each in changed if each.credential in self._plain
+            self._plain[changed_principal.credential]
+            for changed_principal in changed
+            if changed_principal.credential in self._plain
         ]
         changed = [*changed, *filter(self._update, copies)]
         for principal in changed:
@@ -237,7 +248,9 @@ class Access:
             roles = self._roles_of_user(principal, name)
         else:
             roles = self._roles_of_token(principal, name)
-        held = list(filter(None, (role_named(self.state, each) for each in roles)))
+        held = list(
+            filter(None, (role_named(self.state, acknowledgement) for acknowledgement in roles))
+        )
         # Each service may have a role, so a change must not recompute the rights of all the others.
         if held == principal.roles and before == _rights_of(principal):
             return False
@@ -337,7 +350,7 @@ class Access:
     def wrong_login(self, password: str) -> UnauthenticatedError | UnavailableError:
         """Return the error for a failed login. It is the same for every name."""
         reason = "name or password is wrong"
-        if any(each.is_imported for each in self.state.users.values()):
+        if any(user.is_imported for user in self.state.users.values()):
             reason += (
                 ". A user from Nacos works only at the Nacos port, until an administrator converts"
                 f" it: {_CONVERT}"
@@ -479,7 +492,7 @@ class Access:
 
     def check_demand(self, principal: Principal | None, demand: Demand) -> None:
         """Like `check`, for the right on a thing that a request names."""
-        if not any(self.allows(principal, *each) for each in demand.rights):
+        if not any(self.allows(principal, *right) for right in demand.rights):
             action, (namespace, group, service) = demand.rights[0]
             error = _denied(_authenticated(principal), action, namespace, f"{group}/{service}")
             raise PermissionDeniedError(f"{demand.why}, and {error.message}", **error.fields)
@@ -660,7 +673,7 @@ def role_names(state: AccessState) -> list[str]:
 
 def has_by_role(principal: Principal, action: str, key: ServiceKey, *, of_nacos: bool) -> bool:
     """Whether a role that came from Nacos, or else one that did not, grants an action."""
-    roles = [each for each in principal.roles if _came_from_nacos(each) == of_nacos]
+    roles = [role for role in principal.roles if _came_from_nacos(role) == of_nacos]
     return Reach(_granted(roles).get(action, ())).matches(key)
 
 
@@ -775,7 +788,9 @@ _EVERYTHING = ServiceKey(ANY, ANY, ANY)
 
 def _implied_by(granted: Mapping[str, list[ServiceKey]]) -> dict[str, Reach]:
     found: dict[str, list[ServiceKey]] = {}
-    for _, implied_rights in with_component(NodeComponents, lambda each: each.implied_rights):
+    for _, implied_rights in with_component(
+        NodeComponents, lambda components: components.implied_rights
+    ):
         for action, patterns in granted.items():
             for pattern in patterns:
                 for implied, services in implied_rights(action, pattern):

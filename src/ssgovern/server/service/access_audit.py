@@ -67,7 +67,9 @@ def admit_to_access(actor: Actor, request: native_pb2.AccessRequest) -> Permit:
 
 def grants_text(grants: Iterable[Grant | access_pb2.AccessGrant]) -> str:
     """Return grants as `--grant` spells them."""
-    return "; ".join(f"{each.namespace} {each.service} {','.join(each.actions)}" for each in grants)
+    return "; ".join(
+        f"{grant.namespace} {grant.service} {','.join(grant.actions)}" for grant in grants
+    )
 
 
 def _switched(role: str, grants: Sequence[Grant | access_pb2.AccessGrant]) -> str:

@@ -211,24 +211,26 @@ class AppliedPositions:
         applied = subscriber.applied
         if applied is None:
             applied = subscriber.applied = {}
-        for each in report.services:
-            service = each.service
+        for applied_service in report.services:
+            service = applied_service.service
             key = ServiceKey(service.namespace, service.group, service.service)
             if not self._follows(subscriber, key):
                 continue
             key = self._push.subscriptions.shared_key(key)
-            position = _shared_position(each.epoch, each.revision)
+            position = _shared_position(applied_service.epoch, applied_service.revision)
             pushed = self._recent.get(key)
             if pushed is not None and pushed[-1][0] == position and position != applied.get(key):
                 offered_s = pushed[-1][1]
-                self.on_delay(max(0.0, now_s - each.age_ms / 1000.0 - offered_s))
+                self.on_delay(max(0.0, now_s - applied_service.age_ms / 1000.0 - offered_s))
             # Reinsert, so that the newest report is evicted last.
             applied.pop(key, None)
             applied[key] = position
-            if each.version or each.rejection:
-                rejection = each.rejection[: limits.REJECTION_CHARS_MAX]
-                warning = each.warning[: limits.REJECTION_CHARS_MAX]
-                usage = Usage(each.version, rejection, each.rejected_revision, warning)
+            if applied_service.version or applied_service.rejection:
+                rejection = applied_service.rejection[: limits.REJECTION_CHARS_MAX]
+                warning = applied_service.warning[: limits.REJECTION_CHARS_MAX]
+                usage = Usage(
+                    applied_service.version, rejection, applied_service.rejected_revision, warning
+                )
                 self._usages.setdefault(subscriber, {})[key] = usage
             elif subscriber in self._usages:
                 self._usages[subscriber].pop(key, None)
@@ -394,11 +396,11 @@ class AppliedPositions:
     def _lacking(self, wait: Wait, now_s: float) -> _Laggards:
         key, target = wait.key, wait.target or wait.position
         connected = {
-            each: None
-            for each in self._audience(key)
-            if each.applied is not None
-            and each.applied.get(key, ORIGIN) < target
-            and each not in wait.reported
+            subscriber: None
+            for subscriber in self._audience(key)
+            if subscriber.applied is not None
+            and subscriber.applied.get(key, ORIGIN) < target
+            and subscriber not in wait.reported
         }
         absent = self.absences.lacking(key, target, now_s)
         return _Laggards(connected, self._still_absent(absent, wait, now_s))
@@ -419,14 +421,20 @@ class AppliedPositions:
         ]
 
     def _forget_gone(self, key: ServiceKey, laggards: _Laggards) -> None:
-        for subscriber in [each for each in laggards.connected if not self._follows(each, key)]:
+        for subscriber in [
+            receiver for receiver in laggards.connected if not self._follows(receiver, key)
+        ]:
             del laggards.connected[subscriber]
             # A subscriber that has disconnected is dropped here, but the wait still counts it,
             # because `_lacking` finds it in `absences`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         audience, relays = self._push.subscriptions.audience(key), self._relays
-        return [each for each in audience if each not in relays] if relays else audience
+        return (
+            [subscriber for subscriber in audience if subscriber not in relays]
+            if relays
+            else audience
+        )
 
     def _prompt(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
         """Ask lagging subscribers to report; push again to those whose position is unknown."""
@@ -485,14 +493,16 @@ class AppliedPositions:
     def _answer(self, wait: Wait, now_s: float) -> applied_pb2.AwaitAppliedResponse:
         key = wait.key
         audience = self._audience(key)
-        silent = [each for each in audience if each.applied is None]
+        silent = [subscriber for subscriber in audience if subscriber.applied is None]
         laggards = self._lacking(wait, now_s)
         # Count only the subscribers that rejected the awaited revision or a later one. A rejection
         # of an earlier version does not concern this wait. A subscriber can still report one if the
         # corrected version was published only to other subscribers.
         awaited = max(1, (wait.target or wait.position).revision)
         rejected = [
-            each for each in audience if self._usage(each, key).rejected_revision >= awaited
+            subscriber
+            for subscriber in audience
+            if self._usage(subscriber, key).rejected_revision >= awaited
         ]
         named, sought_max = limits.AWAIT_APPLIED_NAMED_MAX, limits.AWAIT_APPLIED_SOUGHT_MAX
         doubts, absent = self.absences.doubts(now_s), laggards.absent
@@ -505,19 +515,19 @@ class AppliedPositions:
             doubts=sorted({*doubts, *(absentee.cause for absentee in absent)} - {"disconnected"}),
             absent=[_short_id(absentee.who) for absentee in absent[:sought_max]],
             found=[short_id for short_id in self._confirmed(wait) if short_id in wait.sought],
-            rejected=[self._row(each, key, now_s) for each in rejected[:named]],
+            rejected=[self._row(subscriber, key, now_s) for subscriber in rejected[:named]],
             rejected_total=len(rejected),
             unconfirmed_ports=self.unconfirmed_ports(key),
         )
-        for each in islice(laggards.connected, named):
-            response.lacking.append(self._row(each, key, now_s))
+        for subscriber in islice(laggards.connected, named):
+            response.lacking.append(self._row(subscriber, key, now_s))
         for absentee in absent[: max(0, named - len(response.lacking))]:
             response.lacking.append(
                 _row(absentee.who, Confirmation(absentee.position), None, now_s)
             )
             response.lacking[-1].disconnected = True
-        for each in silent[:named]:
-            response.silent.append(self._row(each, key, now_s))
+        for subscriber in silent[:named]:
+            response.silent.append(self._row(subscriber, key, now_s))
         self._add_relayed(response, wait, now_s)
         return response
 
@@ -537,18 +547,18 @@ class AppliedPositions:
     ) -> None:
         key, relayed, named = wait.key, wait.relayed, limits.AWAIT_APPLIED_NAMED_MAX
         awaited = max(1, (relayed.target or wait.position).revision)
-        for each in self.relay.subscribers_of(key):
-            if (confirmed := each.confirmation(key)) is None:
+        for subscriber in self.relay.subscribers_of(key):
+            if (confirmed := subscriber.confirmation(key)) is None:
                 continue
             response.subscribers_total += 1
             if relayed.lags(confirmed) and confirmed.position < wait.position:
                 response.lacking_total += 1
                 if len(response.lacking) < named:
-                    response.lacking.append(_relayed_row(each, confirmed, now_s))
+                    response.lacking.append(_relayed_row(subscriber, confirmed, now_s))
             if confirmed.usage.rejected_revision >= awaited:
                 response.rejected_total += 1
                 if len(response.rejected) < named:
-                    response.rejected.append(_relayed_row(each, confirmed, now_s))
+                    response.rejected.append(_relayed_row(subscriber, confirmed, now_s))
         response.node_lacks |= relayed.target is None
         response.applied &= not (response.node_lacks or response.lacking_total)
 
@@ -567,20 +577,33 @@ class AppliedPositions:
         An item's followers always include the clients of other ports, and a service's subscribers
         do so with `of_ports`.
         """
-        behind = (each for each in self._audience(key) if each.who.session_id > after)
-        found = nsmallest(size + 1, behind, key=lambda each: each.who.session_id)
-        rows = [self._row(each, key, now_s) for each in found]
+        behind = (
+            subscriber for subscriber in self._audience(key) if subscriber.who.session_id > after
+        )
+        found = nsmallest(size + 1, behind, key=lambda subscriber: subscriber.who.session_id)
+        rows = [self._row(subscriber, key, now_s) for subscriber in found]
         for row in rows:
             row.instance_id = self._instance_of(SessionId(row.session_id))
-        relayed = (each for each in self.relay.subscribers_of(key) if each.who.session_id > after)
-        first = nsmallest(size + 1, relayed, key=lambda each: each.who.session_id)
-        rows += (_relayed_row(each, each.confirmation(key) or UNCONFIRMED, now_s) for each in first)
+        relayed = (
+            subscriber
+            for subscriber in self.relay.subscribers_of(key)
+            if subscriber.who.session_id > after
+        )
+        first = nsmallest(size + 1, relayed, key=lambda subscriber: subscriber.who.session_id)
+        rows += (
+            _relayed_row(subscriber, subscriber.confirmation(key) or UNCONFIRMED, now_s)
+            for subscriber in first
+        )
         foreign = list(self.foreign_followers(key)) if of_ports or split_group(key.group)[0] else []
         if with_readers:
-            known = {each.session_id for each in foreign}
-            foreign += (each for each in self.foreign_readers(key) if each.session_id not in known)
-        rows += (each for each in foreign if each.session_id > after)
-        rows.sort(key=lambda each: each.session_id)
+            known = {subscriber.session_id for subscriber in foreign}
+            foreign += (
+                subscriber
+                for subscriber in self.foreign_readers(key)
+                if subscriber.session_id not in known
+            )
+        rows += (subscriber for subscriber in foreign if subscriber.session_id > after)
+        rows.sort(key=lambda subscriber: subscriber.session_id)
         response = applied_pb2.SubscribersResponse(
             subscribers=rows[:size], unconfirmed_ports=self.unconfirmed_ports(key)
         )
@@ -593,7 +616,9 @@ class AppliedPositions:
         """Return the id of an instance that a session has registered here, or ""."""
         session = self._registry.sessions.find(session_id)
         states = map(self._registry.state_at, shards_of(0 if session is None else session.shards))
-        return next((each.id for state in states for each in state.owned.get(session_id, ())), "")
+        return next(
+            (instance.id for state in states for instance in state.owned.get(session_id, ())), ""
+        )
 
     def _latest(self, key: ServiceKey) -> LogPosition:
         """Return the position of a service's last change, or ORIGIN if it is not known."""
@@ -627,8 +652,10 @@ class AppliedPositions:
         Scans a bounded number of subscribers, oldest changes first. Once all subscribers of a
         service are up to date, the service is skipped until it changes again.
         """
-        since = (each.lagging_since_s for each in self.relay.subscribers())
-        longest_s = now_s - min((each for each in since if each is not None), default=now_s)
+        since = (
+            relayed_subscriber.lagging_since_s for relayed_subscriber in self.relay.subscribers()
+        )
+        longest_s = now_s - min((time_s for time_s in since if time_s is not None), default=now_s)
         room = limits.APPLIED_SCAN_MAX
         for key in list(self._recent):
             lacking = False

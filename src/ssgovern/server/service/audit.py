@@ -79,7 +79,9 @@ def _fits(wanted: str, name: str) -> bool:
 
 def _is_by(who: str, wanted: str, tokens: Collection[str]) -> bool:
     token_id = token_id_of(who).partition(" ")[0]
-    return token_id in tokens or any(_fits(wanted, it) for it in (who, person_of(who), token_id))
+    return token_id in tokens or any(
+        _fits(wanted, name) for name in (who, person_of(who), token_id)
+    )
 
 
 def matches(
@@ -109,7 +111,9 @@ def _is_about(entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest) -> 
         has_service = not service or any(_fits(service, part) for part in parts)
         return item in path.lower() and wanted.namespace in ("", *parts) and has_service
     if entry.operation.startswith("access."):
-        roles = " ".join((subject, *(each.after for each in entry.changes if each.name == "roles")))
+        roles = " ".join(
+            (subject, *(field.after for field in entry.changes if field.name == "roles"))
+        )
         return not item and any(
             wanted.namespace in ("", namespace) and (not service or _fits(service, name))
             for namespace, name in _SERVICE_ROLE.findall(roles)
@@ -117,7 +121,7 @@ def _is_about(entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest) -> 
     namespace, _, rest = subject.partition("/")
     name = rest.partition("/")[2] or rest
     is_item = entry.operation.startswith("config.") or entry.action.endswith("_config")
-    members = [each.name for each in entry.changes] if entry.operation == "config.release" else []
+    members = [field.name for field in entry.changes] if entry.operation == "config.release" else []
     # A service's rules and its other own items begin with `@SERVICE/`.
     owned = name.removeprefix("@") if not is_item or name.startswith("@") else ""
     owners = accumulate(owned.split("/"), "{}/{}".format)
@@ -135,8 +139,8 @@ def _without_password(change: Changed) -> Changed:
         return change
     most = 2 * limits.AUDIT_TEXT_CHARS_MAX
     before, after = (
-        HIDDEN if each and is_credential(name) else without_passwords(each[:most])
-        for each in values
+        HIDDEN if value and is_credential(name) else without_passwords(value[:most])
+        for value in values
     )
     return name, before, after
 
@@ -287,7 +291,8 @@ class Audit:
             token.id
             for token in (self.tokens() if who else ())
             if any(
-                _fits(who, it) for it in (token.note, with_note(f"token {token.id}", token.note))
+                _fits(who, name)
+                for name in (token.note, with_note(f"token {token.id}", token.note))
             )
         }
 
@@ -303,7 +308,8 @@ class Audit:
         )
         tokens = self.tokens_named(request.who)
         found = islice(
-            (each for each in newest_first if matches(each, request, tokens)), _page_size(request)
+            (entry for entry in newest_first if matches(entry, request, tokens)),
+            _page_size(request),
         )
         return native_pb2.AuditResponse(node_id=self.node_id, entries=found, is_filtered=True)
 
@@ -311,7 +317,7 @@ class Audit:
         """Like `page`, but go on in the files if the request asks for that."""
         page, size = self.page(request), _page_size(request)
         forgotten = max(self.forgotten, self._forgotten_bookkeeping if request.bookkeeping else 0)
-        recent = [each for each in page.entries if each.number > forgotten]
+        recent = [entry for entry in page.entries if entry.number > forgotten]
         if len(recent) == size or not (forgotten and request.with_files and self.search_files):
             return page
         rest = native_pb2.AuditRequest()

@@ -73,7 +73,7 @@ def read_changes(
                 # Count each document as one instance, plus one for each KiB of its size. A response
                 # is limited by its number of instances, but a document such as a configuration item
                 # can be as large as many instances.
-                instances += 1 + sum(1 + (len(each) >> 10) for each in change.upserted)
+                instances += 1 + sum(1 + (len(document) >> 10) for document in change.upserted)
         found.covered[shard] = max(position, state.position)
     return found
 

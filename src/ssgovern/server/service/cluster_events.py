@@ -72,14 +72,14 @@ class ClusterEvents:
 
     def after(self, index: int, most: int) -> list[ClusterEvent]:
         """Return up to `most` events that follow metadata log entry `index`, oldest first."""
-        return list(islice((each for each in self._events if each.log_index > index), most))
+        return list(islice((event for event in self._events if event.log_index > index), most))
 
     def newest(self, most: int, from_ms: int = 0, before_ms: int = 0) -> list[ClusterEvent]:
         """Return the newest events of a period, oldest first."""
         found = (
-            each
-            for each in reversed(self._events)
-            if each.time_ms >= from_ms and (not before_ms or each.time_ms < before_ms)
+            event
+            for event in reversed(self._events)
+            if event.time_ms >= from_ms and (not before_ms or event.time_ms < before_ms)
         )
         return list(islice(found, most))[::-1]
 
@@ -111,7 +111,10 @@ def _decided(records: Sequence[Record], before: Rows) -> Iterator[ClusterDecisio
             yield ClusterDecision(record.reason[: limits.CLUSTER_EVENT_CHARS_MAX], fact)
     if rest:
         shards = [shard for fact in rest for shard in fact.shards]
-        alike = {(each.kind, *each.nodes, 0, *each.nodes_before) for each in rest}
+        alike = {
+            (cluster_fact.kind, *cluster_fact.nodes, 0, *cluster_fact.nodes_before)
+            for cluster_fact in rest
+        }
         summary = ClusterFact(shards=shards)
         if len(alike) == 1:
             summary.CopyFrom(rest[0])
@@ -137,9 +140,9 @@ def fact_of(record: Record, before: Rows) -> ClusterFact:
             return ClusterFact(kind=native_pb2.FACT_NODE_REMOVED, nodes=[change.node])
         case AccessChanged(change=access):
             names = [
-                *(each.name for each in access.users),
-                *(each.id for each in access.tokens),
-                *(each.name for each in access.roles),
+                *(user.name for user in access.users),
+                *(token.id for token in access.tokens),
+                *(role.name for role in access.roles),
                 *access.removed_users,
                 *access.removed_tokens,
                 *access.removed_roles,
@@ -162,11 +165,13 @@ def _fact_of_rows(rows: Sequence[tuple[ShardId, PlacementRow]], before: Rows) ->
     """
     found: list[ClusterFact] = [_fact_of_row(before[shard], row) for shard, row in rows]
     fact = ClusterFact(shards=[shard for shard, _ in rows])
-    kinds = {each.kind for each in found}
+    kinds = {cluster_fact.kind for cluster_fact in found}
     if len(kinds) == 1:
         fact.kind = found[0].kind
-        fact.nodes[:] = sorted({node for each in found for node in each.nodes})
-        fact.nodes_before[:] = sorted({node for each in found for node in each.nodes_before})
+        fact.nodes[:] = sorted({node for cluster_fact in found for node in cluster_fact.nodes})
+        fact.nodes_before[:] = sorted(
+            {node for cluster_fact in found for node in cluster_fact.nodes_before}
+        )
     return fact
 
 

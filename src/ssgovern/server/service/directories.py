@@ -67,4 +67,6 @@ class Directories:
 
 def _non_empty(state: ShardState, name: str) -> list[ServiceKey]:
     topics = state.parts.get(name) if name else state
-    return [] if topics is None else [key for key, each in topics.topics.items() if each.documents]
+    return (
+        [] if topics is None else [key for key, topic in topics.topics.items() if topic.documents]
+    )

@@ -229,7 +229,7 @@ def _is_of(event: InstanceEvent, kinds: frozenset[int]) -> bool:
     """
     before, after = event.before, event.after
     if before is None or after is None or event.cause == REGISTERED:
-        there = (None if each is None else _ANY for each in (before, after))
+        there = (None if instance is None else _ANY for instance in (before, after))
         return _kind(event, *there) in kinds
     changes = kinds & _CHANGES
     if not changes or changes == _CHANGES:
@@ -305,7 +305,7 @@ def _differences(
 
 
 def _check_states(instance: model_pb2.Instance) -> dict[str, str]:
-    return {each.id: check_from_wire(each).state.name.lower() for each in instance.checks}
+    return {check.id: check_from_wire(check).state.name.lower() for check in instance.checks}
 
 
 def _formatted(name: str, value: object) -> str:

@@ -69,18 +69,18 @@ class TargetPolicy:
         self._is_own = is_own
         self._networks: list[IPv4Network | IPv6Network] = []
         self._names: list[str] = []
-        for each in allowed:
+        for network in allowed:
             try:
-                self._networks.append(network_in(each))
+                self._networks.append(network_in(network))
             except ValueError:
-                self._names.append(folded(each))
+                self._names.append(folded(network))
 
     def permitted(self, host: str, resolved: Iterable[str], origin: str) -> list[str]:
         """Return the addresses of a host that a check from `origin` may probe."""
         name, source = folded(host), address_in(origin)
         is_named = address_in(host) is None and any(
-            name.endswith(each[1:]) if each.startswith("*.") else name == each
-            for each in self._names
+            name.endswith(other[1:]) if other.startswith("*.") else name == other
+            for other in self._names
         )
         return [
             str(address)
@@ -128,7 +128,7 @@ class TargetPolicy:
 def literal_addresses(host: str) -> list[str]:
     """Return the addresses of an IP literal or `localhost`; empty if a lookup is needed."""
     if folded(host) == "localhost":
-        return [str(each) for each in _THIS_MACHINE]
+        return [str(address) for address in _THIS_MACHINE]
     return [] if address_in(host) is None else [host]
 
 
@@ -144,7 +144,7 @@ def admit_checks(instance: model_pb2.Instance, origin: str | None, policy: Targe
             raise InvalidArgumentError(f"check kind {check.kind} is not known", field="checks")
         check_state(check.state)
     own = Address(without_brackets(instance.host), instance.port)
-    validate_checks([check_from_wire(each) for each in instance.checks], own)
+    validate_checks([check_from_wire(wire_check) for wire_check in instance.checks], own)
     for check in instance.checks:
         check.DiscardUnknownFields()
         check.output = bounded_output(check.output)

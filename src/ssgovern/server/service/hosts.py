@@ -42,7 +42,7 @@ class Hosts:
             for state in states
             for service in state.services.values()
         )
-        found = [each for each in firsts if each and why_uncallable(_host_of(each))]
+        found = [instance for instance in firsts if instance and why_uncallable(_host_of(instance))]
         if found:
             first = found[0]
             log.warning(

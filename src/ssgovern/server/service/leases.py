@@ -262,7 +262,10 @@ def _only_shard(request: native_pb2.RegisterRequest) -> ShardId:
     """Return the shard of a request's registrations, which must all be in the same shard."""
     # Slice the container into a list for speed. A loop over a protobuf container ends by raising an
     # IndexError internally, which is slow.
-    shards = {shard_of(*validation.service_key(each.service)) for each in request.registrations[:]}
+    shards = {
+        shard_of(*validation.service_key(registration.service))
+        for registration in request.registrations[:]
+    }
     if len(shards) > 1:
         raise InvalidArgumentError(
             f"a lease keeps instances of one shard, but these span {len(shards)}",

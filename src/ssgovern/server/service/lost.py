@@ -124,7 +124,11 @@ def _unhealthy(state: ShardState) -> Iterator[StoredInstance]:
     """Yield the persistent instances that may have lost their owner or be failing a check."""
     for key in list(state.lost_in):
         yield from [entry for entry in state.abandoned(key) if not entry.definitions]
-    yield from [each for each in state.checked.values() if each.persistent and not each.available]
+    yield from [
+        instance
+        for instance in state.checked.values()
+        if instance.persistent and not instance.available
+    ]
 
 
 def _removal(entry: StoredInstance) -> native_pb2.DeregisterRequest:

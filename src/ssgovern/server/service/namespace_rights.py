@@ -9,7 +9,7 @@ from ssgovern.server.service.access import Principal
 
 def has_right_in(who: Principal | None, namespace: str, *actions: str) -> bool:
     """Whether a caller has one of these rights, by default any right, somewhere in a namespace."""
-    if who is None or any(not actions or each in actions for each in who.everywhere):
+    if who is None or any(not actions or action in actions for action in who.everywhere):
         return True
     patterns = (
         ServiceKey(pattern.namespace, "", "")
@@ -24,4 +24,6 @@ def names_for(who: Principal | None, names: NamespaceNames) -> NamespaceNames:
     """Return the names of the namespaces in which a caller has a right."""
     if who is None or who.everywhere:
         return names
-    return NamespaceNames((each for each in names if has_right_in(who, each.id)), names.home)
+    return NamespaceNames(
+        (namespace for namespace in names if has_right_in(who, namespace.id)), names.home
+    )

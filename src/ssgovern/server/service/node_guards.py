@@ -12,8 +12,8 @@ UPDATE, DEREGISTER, DRAIN = (
     Guard(f"instance.{verb}", "write", REGISTER.right) for verb in ("update", "deregister", "drain")
 )
 OF_CLUSTER = {
-    each.name: Guard(f"cluster.{each.name}", "admin")
-    for each in native_pb2.ClusterCommandRequest.DESCRIPTOR.oneofs_by_name["command"].fields
+    field.name: Guard(f"cluster.{field.name}", "admin")
+    for field in native_pb2.ClusterCommandRequest.DESCRIPTOR.oneofs_by_name["command"].fields
 }
 
 

@@ -345,7 +345,7 @@ class PushService:
         """Stop pushing a shard, and record its subscribers' positions."""
         shard = state.shard
         has_audience = self.subscriptions.has_audience
-        followed = [each.key for each in state.all_topics() if has_audience(each.key)]
+        followed = [topic.key for topic in state.all_topics() if has_audience(topic.key)]
         suspended = self._suspended.get(shard)
         if suspended is not None:
             # The shard is already suspended. Nothing has been pushed since, so the recorded
@@ -376,7 +376,7 @@ class PushService:
             return
         keys = dict.fromkeys(self.subscriptions.exact_in(state.shard))
         keys.update(dict.fromkeys(suspended.known))
-        keys.update({each.key: None for each in state.all_topics() if each.documents})
+        keys.update({topic.key: None for topic in state.all_topics() if topic.documents})
         lacking: dict[PushReceiver, None] = {}
         for key in keys:
             known = suspended.known.get(key, suspended.position)
@@ -447,7 +447,7 @@ class SnapshotCache:
         """Cache a snapshot."""
         if len(self._kept) > 2 * self._swept:
             # An entry keeps its topic alive, and an empty topic may have left its shard for good.
-            for empty in [each for each in self._kept if not each.documents]:
+            for empty in [topic for topic in self._kept if not topic.documents]:
                 self._drop(empty)
             self._swept = len(self._kept)
         self._drop(service)

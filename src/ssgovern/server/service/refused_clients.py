@@ -80,10 +80,10 @@ class RefusedClients:
             for (port, address, name), streak in reversed(self._streaks.items())
             if streak.is_lasting and streak.last_ms >= since_ms
         )
-        for each in islice(chain(*(source() for source in self.sources), lasting), _REPORTED_MAX):
+        for client in islice(chain(*(source() for source in self.sources), lasting), _REPORTED_MAX):
             bare = RefusedClient(
-                port=each.port,
-                address=each.address,
-                has_stopped_listening=each.has_stopped_listening,
+                port=client.port,
+                address=client.address,
+                has_stopped_listening=client.has_stopped_listening,
             )
-            yield each if with_texts else bare
+            yield client if with_texts else bare

@@ -222,8 +222,8 @@ class RegistryService:
         validation.batch(len(registrations))
         time_ms = self.wall_ms()
         records = [
-            self._record_of(session, each, each.instance, time_ms, lease_ms, sender)
-            for each in registrations
+            self._record_of(session, registration, registration.instance, time_ms, lease_ms, sender)
+            for registration in registrations
         ]
         validation.distinct(records)
         placed = [
@@ -231,7 +231,7 @@ class RegistryService:
             for record, registration in zip(records, registrations, strict=True)
         ]
         self._proposer.check_room(len(records), sum(len(record.instance) for record in records))
-        return [self._propose_registration(session, *each, waiter) for each in placed]
+        return [self._propose_registration(session, *placement, waiter) for placement in placed]
 
     def _record_of(
         self,
@@ -547,13 +547,13 @@ class RegistryService:
         them again.
         """
         validation.claimed(request)
-        claims = [(validation.service_key(each.service), each) for each in request.claimed]
-        for key, each in claims:
+        claims = [(validation.service_key(claim.service), claim) for claim in request.claimed]
+        for key, claim in claims:
             shard = shard_of(*key)
             self.placement.check_write(shard)
             # The read check ensures that entries committed by earlier primaries have been applied.
             self.placement.check_read(shard, replica_too=False)
-            for instance_id in each.instance_ids:
+            for instance_id in claim.instance_ids:
                 validation.named_instance(instance_id)
         # A queued session end will remove all of the session's instances in its shard. Propose it
         # now, so that those instances are reported as missing below.
@@ -562,17 +562,17 @@ class RegistryService:
             self._end_first(session.id, shard)
         self.sessions.claim(session, mask_of(shards))
         response = native_pb2.ClaimResponse()
-        for key, each in claims:
+        for key, claim in claims:
             shard = shard_of(*key)
             is_ending = (session.id, shard) in self._ending
             service = None if is_ending else self._states[shard].services.get(key)
             missing = [
                 instance_id
-                for instance_id in each.instance_ids
+                for instance_id in claim.instance_ids
                 if service is None or not service.is_owner(session.id, instance_id)
             ]
             if missing:
-                response.missing.add(service=each.service, instance_ids=missing)
+                response.missing.add(service=claim.service, instance_ids=missing)
         return response
 
     def _origin_of(self, session: ServerSession) -> ClientOrigin | None:

@@ -110,7 +110,11 @@ class RelayedWait:
     def is_applied(self, relay: Relay) -> bool:
         """Whether all subscribers have confirmed the target. Call `is_held_up` first."""
         key = self._key
-        found = (each for each in relay.subscribers_of(key) if self.lags(each.confirmation(key)))
+        found = (
+            subscriber
+            for subscriber in relay.subscribers_of(key)
+            if self.lags(subscriber.confirmation(key))
+        )
         self._laggards = dict.fromkeys(found)
         return not self._laggards
 

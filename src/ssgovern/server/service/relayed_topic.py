@@ -49,7 +49,7 @@ class RelayedTopic(Topic[EncodedDocument]):
         self, position: LogPosition, encoded: Mapping[str, bytes], changed_at: int
     ) -> TopicChange | None:
         """Replace the documents. Return the change, unless subscribers need no push."""
-        documents = {name: EncodedDocument(each) for name, each in encoded.items()}
+        documents = {name: EncodedDocument(document) for name, document in encoded.items()}
         is_same = changed_at in (0, self.revision) and documents == self.documents
         before, self.position, self._snapshot = self.position, position, None
         if is_same and before.epoch == position.epoch:
@@ -97,7 +97,7 @@ class RelayedTopic(Topic[EncodedDocument]):
         if self.documents and self.last_change <= known <= self.position:
             return current_frames(self.key, *self.position)
         if self._snapshot is None:
-            encoded = (each.encoded for each in self.documents.values())
+            encoded = (document.encoded for document in self.documents.values())
             self._snapshot = snapshot_frames(
                 self.key, *self.position, encoded, self.revision, self.companions
             )

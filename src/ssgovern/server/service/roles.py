@@ -10,7 +10,7 @@ from ssgovern.core.controller.access import ADMIN, ANY, AccessState, Grant, Role
 from ssgovern.server.components import NodeComponents
 
 ACTIONS = (
-    *(action for each in installed(NodeComponents).values() for action in each.actions),
+    *(action for components in installed(NodeComponents).values() for action in components.actions),
     ADMIN,
 )
 """All actions that a role can grant, in display order. No action implies another."""
@@ -26,8 +26,8 @@ BUILT_IN: Mapping[str, Role] = MappingProxyType(
         for role in (
             *(
                 _everywhere(name, *actions)
-                for each in installed(NodeComponents).values()
-                for name, actions in each.roles.items()
+                for components in installed(NodeComponents).values()
+                for name, actions in components.roles.items()
             ),
             _everywhere(ADMIN, *ACTIONS),
         )

@@ -122,9 +122,9 @@ def _in_service(service: Service, wanted: SearchText) -> Iterator[model_pb2.Inst
     part, entries = wanted.bytes, service.instances.values()
     # Most services contain no match. One search over all their instances' bytes finds that out ten
     # times faster than a search of each instance.
-    if part not in b"".join([each.encoded for each in entries]).lower():
+    if part not in b"".join([stored.encoded for stored in entries]).lower():
         return
-    for entry in [each for each in entries if part in each.encoded.lower()]:
+    for entry in [stored for stored in entries if part in stored.encoded.lower()]:
         if entry is not named:
             instance = model_pb2.Instance.FromString(entry.encoded)
             if wanted.matches(instance):

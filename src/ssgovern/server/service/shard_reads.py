@@ -36,7 +36,7 @@ class _Reading:
 
     def __init__(self, state: ShardState, left_out: Sequence[str]) -> None:
         captured = capture(state)
-        parts = tuple(each for each in captured.parts if each[0] not in left_out)
+        parts = tuple(part for part in captured.parts if part[0] not in left_out)
         captured, self.left_out = captured._replace(parts=parts), left_out
         self.shard = state.shard
         self.position: LogPosition = captured.position

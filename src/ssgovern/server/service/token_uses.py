@@ -39,9 +39,9 @@ class TokenUseTracker:
 
     def forget(self, tokens: Mapping[str, object]) -> None:
         """Forget the uses of all tokens that are not in `tokens`."""
-        for token_id in [each for each in self._last if each not in tokens]:
+        for token_id in [used_id for used_id in self._last if used_id not in tokens]:
             del self._last[token_id]
-        self.refusals = {id_: each for id_, each in self.refusals.items() if id_ in tokens}
+        self.refusals = {id_: refusals for id_, refusals in self.refusals.items() if id_ in tokens}
 
     def report(self, connected: Mapping[str, list[bytes]]) -> native_pb2.AccessResponse:
         """Return each token's last use. `connected` maps token ids to connected sessions' ids."""
@@ -62,7 +62,7 @@ class TokenUseTracker:
             use = native_pb2.TokenUse(token_id=token_id, sessions=len(sessions))
             if sessions:
                 if len(sessions) <= min(room, limits.TOKEN_SESSION_IDS_EACH_MAX):
-                    use.session_ids.extend(each[:_ID_BYTES] for each in sessions)
+                    use.session_ids.extend(session[:_ID_BYTES] for session in sessions)
                     room -= len(sessions)
             else:
                 use.minutes_ago = max(0, now - last)

@@ -303,8 +303,8 @@ def is_ownerless(lease: native_pb2.Lease) -> bool:
 
 def persistent(registrations: Iterable[native_pb2.Registration]) -> None:
     """Check that all instances are persistent, as ownerless instances must be."""
-    for each in registrations:
-        if not each.instance.persistent:
+    for registration in registrations:
+        if not registration.instance.persistent:
             raise InvalidArgumentError(
                 "an instance that is not persistent needs a lease", field="lease"
             )
@@ -322,7 +322,7 @@ def renewals(count: int) -> None:
 
 def claimed(request: native_pb2.ClaimRequest) -> None:
     """Check the size of a claim request."""
-    count = len(request.claimed) + sum(len(each.instance_ids) for each in request.claimed)
+    count = len(request.claimed) + sum(len(claim.instance_ids) for claim in request.claimed)
     most = 2 * limits.REGISTER_BATCH_MAX
     if count > most:
         raise LimitExceededError(

@@ -25,14 +25,16 @@ async def lasting(
     first: list[Observation], compare: Callable[[], Awaitable[list[Observation]]], settle_s: float
 ) -> list[Observation]:
     """Return the differences of a first comparison that a second one finds again."""
-    if not settle_s or not any(each.level == "difference" for each in first):
+    if not settle_s or not any(observation.level == "difference" for observation in first):
         return first
     show_progress(f"comparing again in {settle_s:g} s, to leave out changes that are on their way")
     await asyncio.sleep(settle_s)
     # By subject, because a difference that has become another one has not gone away.
-    subjects = {each.subject for each in first}
+    subjects = {observation.subject for observation in first}
     return [
-        each for each in await compare() if each.subject in subjects or each.level == "unchecked"
+        observation
+        for observation in await compare()
+        if observation.subject in subjects or observation.level == "unchecked"
     ]
 
 
@@ -48,9 +50,9 @@ async def add_our_clients(
         report.add("unchecked", "our-rights", "ss-govern", problem, "give an administrator's token")
         return
     report.our_clients = merged(
-        SideClient(each.application, each.version, bool(each.user), each.addresses)
-        for each in listing.groups
-        if each.protocol == protocol and not each.version.startswith("ss-govern-migrate/")
+        SideClient(group.application, group.version, bool(group.user), group.addresses)
+        for group in listing.groups
+        if group.protocol == protocol and not group.version.startswith("ss-govern-migrate/")
     )
     for node, why in listing.failed:
         report.add("unseen", "our-node", f"the clients of node {node}", why, "run the check again")

@@ -68,8 +68,10 @@ def differences(
 
 def _by_address(instances: Iterable[SideInstance]) -> dict[str, SideInstance]:
     """Choose the instance that callers use, if an address is listed twice."""
-    ranked = sorted(instances, key=lambda it: (it.instance.available, not it.origin))
-    return {f"{each.service} at {each.instance.address}": each for each in ranked}
+    ranked = sorted(
+        instances, key=lambda instance: (instance.instance.available, not instance.origin)
+    )
+    return {f"{instance.service} at {instance.instance.address}": instance for instance in ranked}
 
 
 def _lone(kind: str, subject: str, side: str, why: str = "") -> Observation:

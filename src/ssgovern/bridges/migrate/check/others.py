@@ -35,9 +35,9 @@ async def check_other(
     if isinstance(side, ConsulSide):
         report.summary += f", {counted(len(old.others), 'key')}"
     report.old_clients = merged(
-        SideClient(each.service, "", None, (each.instance.host,))
-        for each in old.instances
-        if not each.origin
+        SideClient(instance.service, "", None, (instance.instance.host,))
+        for instance in old.instances
+        if not instance.origin
     )
     problem = f"{title} lists neither those that only read, nor versions and logins"
     report.add("unseen", "readers", "clients", problem, "look at its access log")
@@ -58,12 +58,12 @@ async def check_other(
 
 async def _read_old(side: EurekaSide | ConsulSide, target: Target, report: CheckReport) -> Holdings:
     holdings = Holdings(await side.read(NameFilter()))
-    for each in holdings.instances:
+    for instance in holdings.instances:
         try:
-            valid_key(target.namespace, target.group_name, each.service)
-            checked(copy_of(each, side.title).instance)
+            valid_key(target.namespace, target.group_name, instance.service)
+            checked(copy_of(instance, side.title).instance)
         except SsGovernError as error:
-            subject = f"{each.service} at {each.instance.address}"
+            subject = f"{instance.service} at {instance.instance.address}"
             report.add("blocker", "instance", subject, error.message, "change its registration")
     for item in await side.read_items(NameFilter()) if isinstance(side, ConsulSide) else ():
         try:
@@ -93,13 +93,15 @@ async def _read_ours(
             holdings.others["key", item.name] = Facts({"content": found.checksum}, _ONE_WAY)
 
         items = await centre.items(group=group)
-        await for_each((each for each in items if not each.name.startswith("@")), read)
+        await for_each((item for item in items if not item.name.startswith("@")), read)
     return holdings
 
 
 def _folded(holdings: Holdings) -> Holdings:
     """Lower the names of services, because Eureka and Consul ignore their case."""
-    instances = [replace(each, service=each.service.lower()) for each in holdings.instances]
+    instances = [
+        replace(instance, service=instance.service.lower()) for instance in holdings.instances
+    ]
     return replace(holdings, instances=instances)
 
 

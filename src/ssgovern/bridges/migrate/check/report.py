@@ -65,7 +65,7 @@ class CheckReport:
     @property
     def has_passed(self) -> bool:
         """Whether nothing stands in the way, and everything that was asked for was read."""
-        return not any(each.level in _FAILING for each in self.observations)
+        return not any(observation.level in _FAILING for observation in self.observations)
 
     def document(self) -> dict[str, object]:
         """Return the whole report for JSON."""
@@ -74,9 +74,9 @@ class CheckReport:
             "passed": self.has_passed,
             "compared": self.is_compared,
             "summary": self.summary,
-            "findings": [each._asdict() for each in self.observations],
-            "old_clients": [each._asdict() for each in self.old_clients],
-            "our_clients": None if ours is None else [each._asdict() for each in ours],
+            "findings": [observation._asdict() for observation in self.observations],
+            "old_clients": [client._asdict() for client in self.old_clients],
+            "our_clients": None if ours is None else [client._asdict() for client in ours],
         }
 
     def lines(self, title: str) -> Iterator[str]:
@@ -87,11 +87,11 @@ class CheckReport:
             yield from _client_lines("ss-govern", self.our_clients)
         counts = []
         for level, heading in _HEADINGS.items():
-            found = [each for each in self.observations if each.level == level]
+            found = [observation for observation in self.observations if observation.level == level]
             if found:
                 yield f"{heading}:"
                 kinds = by_kind(found)
-                yield from (f"  {visible(each)}" for each in kinds[:_KINDS_SHOWN])
+                yield from (f"  {visible(kind)}" for kind in kinds[:_KINDS_SHOWN])
                 if kinds[_KINDS_SHOWN:]:
                     yield f"  and {counted(len(kinds) - _KINDS_SHOWN, 'more kind')}"
             if found and level in _FAILING:
@@ -104,17 +104,17 @@ class CheckReport:
 def by_kind(observations: Iterable[Observation]) -> list[str]:
     """Return one sentence for each code: its first case, the number of others, and the remedy."""
     kinds: defaultdict[str, list[Observation]] = defaultdict(list)
-    for each in observations:
-        kinds[each.code].append(each)
+    for observation in observations:
+        kinds[observation.code].append(observation)
     sentences = []
     runs = []
     for code, found in kinds.items():
         alone = min(_UNLIKE.get(code, 0), len(found) - 1)
         # Only cases with the same remedy can share a sentence.
         rest: defaultdict[str, list[Observation]] = defaultdict(list)
-        for each in found[alone:]:
-            rest[each.remedy if code == "route" else ""].append(each)
-        runs += [*([each] for each in found[:alone]), *rest.values()]
+        for observation in found[alone:]:
+            rest[observation.remedy if code == "route" else ""].append(observation)
+        runs += [*([observation] for observation in found[:alone]), *rest.values()]
     for first, *others in runs:
         more = f" (and {len(others):,} more)" if others else ""
         subject = f"{first.subject:.{_SUBJECT_CHARS}}{more}"
@@ -125,30 +125,32 @@ def by_kind(observations: Iterable[Observation]) -> list[str]:
 def merged(clients: Iterable[SideClient]) -> list[SideClient]:
     """Join clients that are alike. Those without a login come first, then the most numerous."""
     addresses: defaultdict[tuple[str, str, bool | None], set[str]] = defaultdict(set)
-    for each in clients:
-        addresses[each.application, each.version, each.logs_in].update(each.addresses)
+    for client in clients:
+        addresses[client.application, client.version, client.logs_in].update(client.addresses)
     found = [SideClient(*traits, tuple(sorted(some))) for traits, some in addresses.items()]
-    return sorted(found, key=lambda it: (bool(it.logs_in), -len(it.addresses), it[:2]))
+    return sorted(
+        found, key=lambda client: (bool(client.logs_in), -len(client.addresses), client[:2])
+    )
 
 
 def applications_text(clients: Sequence[SideClient]) -> str:
     """Name the first applications; an address stands in for a client without a name."""
-    names = list(dict.fromkeys(each.application or each.addresses[0] for each in clients))
+    names = list(dict.fromkeys(client.application or client.addresses[0] for client in clients))
     more = f" and {len(names) - 3:,} more" if names[3:] else ""
-    return visible(", ".join(f"{each:.40}" for each in names[:3])) + more
+    return visible(", ".join(f"{name:.40}" for name in names[:3])) + more
 
 
 def _count(clients: Sequence[SideClient]) -> int:
-    return sum(len(each.addresses) for each in clients)
+    return sum(len(client.addresses) for client in clients)
 
 
 def _client_lines(title: str, clients: Sequence[SideClient]) -> Iterator[str]:
     """Yield one line for each library version, because a company has few of those."""
     kinds: defaultdict[tuple[str, bool | None], list[SideClient]] = defaultdict(list)
-    for each in clients:
-        kinds[visible(f"{each.version:.40}") or "version unknown", each.logs_in].append(each)
+    for client in clients:
+        kinds[visible(f"{client.version:.40}") or "version unknown", client.logs_in].append(client)
     yield f"Clients of {title}: {_count(clients):,}"
-    ranked = sorted(kinds.items(), key=lambda it: (bool(it[0][1]), -_count(it[1])))
+    ranked = sorted(kinds.items(), key=lambda entry: (bool(entry[0][1]), -_count(entry[1])))
     shown = ranked[:_CLIENTS_SHOWN]
     width = max((columns_of(version) for (version, _), _ in shown), default=0)
     for (version, logs_in), some in shown:

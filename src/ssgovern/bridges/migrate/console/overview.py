@@ -30,12 +30,12 @@ async def _panel(site: Site, call: ConsoleCall) -> OverviewPart:
         what, why = renderer.say("migrate_title"), renderer.fault(reports)
         return OverviewPart(notes=[renderer.say("why_unchecked", what=what, why=why)])
     now_ms = site.backend.runtime.wall_ms()
-    rows = [(each, each.state(now_ms), list(each.findings(now_ms))) for each in reports]
+    rows = [(report, report.state(now_ms), list(report.findings(now_ms))) for report in reports]
     warnings = [
-        (each.said(renderer.language)[0], f"#{_ID}")
+        (finding.said(renderer.language)[0], f"#{_ID}")
         for _, _, findings in rows
-        for each in findings
-        if each.level == "warning"
+        for finding in findings
+        if finding.level == "warning"
     ]
     html = renderer.piece("migrate_bridges", rows, renderer.language)
     return OverviewPart(html, notes=reasons(warnings))

@@ -49,8 +49,12 @@ def difference(theirs: ItemState | None, ours: ItemState | None) -> str:
     if theirs is None or ours is None:
         return f"it is deleted in {'Nacos' if theirs is None else 'ss-govern'}"
     words = {"app": "application", "data_key": "data key", "grey": "beta release"}
-    names = [it for it in ("content", *_ATTRIBUTES) if getattr(theirs, it) != getattr(ours, it)]
-    return f"they differ in {' and '.join(words.get(each, each) for each in names)}"
+    names = [
+        field
+        for field in ("content", *_ATTRIBUTES)
+        if getattr(theirs, field) != getattr(ours, field)
+    ]
+    return f"they differ in {' and '.join(words.get(name, name) for name in names)}"
 
 
 def is_mass_deletion(deleted: int, agreed: int) -> bool:

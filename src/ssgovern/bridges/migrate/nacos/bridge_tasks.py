@@ -106,8 +106,8 @@ class NacosMove:
             self._in_step_ms = dict.fromkeys(self._in_step_ms, known.in_step_ms)
             cycle.planner.resumes_way_back = bool(known.stranded)
         async with asyncio.TaskGroup() as tasks:
-            for each in cycle.directions:
-                tasks.create_task(cycle.bridge.keep_alive(each, options.ttl / 4))
+            for direction in cycle.directions:
+                tasks.create_task(cycle.bridge.keep_alive(direction, options.ttl / 4))
             # Only a bridge that has run before outlasts an outage at its start, to keep its copies.
             await cycle.run_first(must_read=known is None)
             self.progress.note(cycle.bridge.summary())
@@ -155,9 +155,9 @@ class NacosMove:
 
     def _name_left_behind(self) -> None:
         left = self._left_behind()
-        for each in left:
-            if each not in self._named:
-                self.progress.note(f"not carried: {each}")
+        for leftover in left:
+            if leftover not in self._named:
+                self.progress.note(f"not carried: {leftover}")
         self._named = set(left)
 
     def _note_unseen(self) -> None:
@@ -168,7 +168,7 @@ class NacosMove:
         conflicts = [texts.pop(key) for key in self.items.conflicts if key in texts]
         texts.pop("stranded", None)
         planner = self.cycle.planner
-        here, *there = (len(each.mirror.copies) for each in self.cycle.directions)
+        here, *there = (len(direction.mirror.copies) for direction in self.cycle.directions)
         report = replace(
             self._report,
             reported_ms=_wall_ms(),
@@ -210,4 +210,4 @@ async def _paced(step: Callable[[], Awaitable[None]], interval_s: float) -> NoRe
 
 def _first_lines(values: Iterable[object]) -> str:
     first = zip(range(_LINES_MAX), values, strict=False)
-    return "\n".join(" ".join(str(each).split())[:_LINE_CHARS_MAX] for _, each in first)
+    return "\n".join(" ".join(str(reason).split())[:_LINE_CHARS_MAX] for _, reason in first)

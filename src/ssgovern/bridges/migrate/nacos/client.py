@@ -79,7 +79,7 @@ class OldNacosClient:
 
         async def has_nacos(http: OldRegistryHttp) -> bool:
             clients = (OldNacosClient(http, "", self.headers, api) for api in (API_V1, API_V3))
-            return {(await each.send(NacosRoute.STATE)).status for each in clients} != {404}
+            return {(await client.send(NacosRoute.STATE)).status for client in clients} != {404}
 
         if self.http.servers[0].may_be_at_root:
             (root := copy(self.http)).settle_path(is_root=True)

@@ -130,7 +130,7 @@ class NacosCycle:
             return await self.bridge.write(self._out, plan.copies)
         # Copies that Nacos keeps rejecting must not use up the cycle.
         refused, until_s = self.bridge.refused, self._clock() + _WRITING_S_MAX
-        copies = sorted(plan.copies, key=lambda it: (self.nacos.title, it.copy.key) in refused)
+        copies = sorted(plan.copies, key=lambda copy: (self.nacos.title, copy.copy.key) in refused)
         for at in range(0, min(len(copies), _NACOS_WRITES_MAX), _WRITES_PER_BATCH):
             has_answered = await self.bridge.write(self._out, copies[at : at + _WRITES_PER_BATCH])
             if not has_answered or self._clock() >= until_s:

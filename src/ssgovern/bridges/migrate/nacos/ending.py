@@ -49,9 +49,11 @@ async def adopt_persistent(move: NacosMove) -> int:
     """Turn the copies of Nacos's persistent instances into our own; return their number."""
     ours, origin = move.cycle.ours, move.register.origin
     items = OurItems(move.client, move.cycle.nacos.names, origin)
-    listed = [own_copy(each, origin) for each in await ours.read(NameFilter())]
+    listed = [own_copy(instance, origin) for instance in await ours.read(NameFilter())]
     copies = [
-        it for it in map(as_placed, filter(None, listed)) if it.lifespan is Lifespan.PERSISTENT
+        placed
+        for placed in map(as_placed, filter(None, listed))
+        if placed.lifespan is Lifespan.PERSISTENT
     ]
 
     async def adopt(copy: PlacedInstance) -> None:

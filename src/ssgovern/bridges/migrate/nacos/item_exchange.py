@@ -135,7 +135,10 @@ class ItemExchange:
             await for_each(due, handle)
             self._has_compared = True
             self._kept -= {*due} - self._retry_at_s.keys()
-            agreed = sum(bool(it.theirs and it.our_newest) for it in listed.values())
+            agreed = sum(
+                bool(observation.theirs and observation.our_newest)
+                for observation in listed.values()
+            )
             if is_mass_deletion(len(deletions), agreed + len(deletions)):
                 self._kept |= deletions.keys()
             await for_each(list(deletions), handle)
@@ -153,8 +156,8 @@ class ItemExchange:
         return self._wanted(shown(service_of(key) or key))
 
     def _forget(self, key: ServiceKey) -> None:
-        for each in (self._retry_at_s, self._left, self.conflicts):
-            each.pop(key, None)
+        for table in (self._retry_at_s, self._left, self.conflicts):
+            table.pop(key, None)
 
     async def _decide(self, key: ServiceKey, seen: _Seen, *, is_new: bool) -> _Change | None:
         ours, theirs = await self._ours.read(key), seen.theirs
@@ -242,7 +245,7 @@ class ItemExchange:
             return ""
         contents = _contents(state)
         is_clear = not all(data_key for _, data_key in contents)
-        was_secret = any(each.secret for each in ours.history)
+        was_secret = any(version.secret for version in ours.history)
         was_encrypted = ours.key.service.startswith(CIPHER) or bool(theirs and theirs.data_key)
         if was_secret or (was_encrypted and is_clear):
             return "a secret is never written to Nacos in clear"

@@ -31,7 +31,9 @@ def our_keys(
     found: dict[ServiceKey, NacosKey] = {}
     left = []
     # If two names become one, the usual spelling is carried.
-    for key in sorted(keys, key=lambda it: (it.namespace != PUBLIC, it.group != NACOS_GROUP)):
+    for key in sorted(
+        keys, key=lambda nacos_key: (nacos_key.namespace != PUBLIC, nacos_key.group != NACOS_GROUP)
+    ):
         namespace = PUBLIC if key.namespace == LITERAL_PUBLIC else key.namespace
         try:
             ours = names.item(namespace, key.group, key.name).key
@@ -49,7 +51,10 @@ def our_keys(
 
 def our_namespaces(ids: Iterable[str], names: NacosNames) -> list[str]:
     """Return our names of those namespaces of Nacos that can have one."""
-    return [key.namespace for key in our_keys((NacosKey(it, "a", "a") for it in ids), names)[0]]
+    return [
+        key.namespace
+        for key in our_keys((NacosKey(namespace_id, "a", "a") for namespace_id in ids), names)[0]
+    ]
 
 
 def is_reserved(key: ServiceKey, *, is_item: bool) -> bool:
@@ -69,11 +74,14 @@ def left_of_services(services: Iterable[NacosService]) -> Iterator[LeftBehind]:
             problem = f"the check of its cluster {detail.probes[0]} becomes a TCP probe"
             remedy = "after `migrate finish`, register its instances with a check of their own"
             yield LeftBehind("probe", str(key), problem, remedy)
-        own = [each for each, _ in hosts if each.port and not origin_of(each)]
-        if any(each.weight == limits.WEIGHT_MAX for each in own):
+        own = [instance for instance, _ in hosts if instance.port and not origin_of(instance)]
+        if any(instance.weight == limits.WEIGHT_MAX for instance in own):
             problem = "weights above 100 count as 100"
             yield LeftBehind("weight", str(key), problem, "scale its weights down in Nacos")
-        if len(own) > 1 and (most := Counter(it.id for it in own).most_common(1)[0])[1] > 1:
+        if (
+            len(own) > 1
+            and (most := Counter(instance.id for instance in own).most_common(1)[0])[1] > 1
+        ):
             problem = f"{most[0]} is registered {most[1]} times, and gets one copy"
             remedy = "move this service together with its callers"
             yield LeftBehind("same-address", str(key), problem, remedy)

@@ -42,14 +42,14 @@ class NacosMembers:
                 gaps.append(str(error))
                 return
             reached[text_in(itself.get("address"))] = one
-            views.append([it for it in rows if it.get("state", "UP") in ("UP", "SUSPICIOUS")])
+            views.append([row for row in rows if row.get("state", "UP") in ("UP", "SUSPICIOUS")])
 
         views: list[list[dict[str, object]]] = []
         await for_each(self._client.http.servers, ask)
         if views:
             # A server that is cut off from the others counts them as down.
-            self._live = sorted(text_in(it.get("address")) for it in max(views, key=len))
-        if not gaps and (missing := [each for each in self._live if each not in reached]):
+            self._live = sorted(text_in(member.get("address")) for member in max(views, key=len))
+        if not gaps and (missing := [address for address in self._live if address not in reached]):
             gaps.append(f"the clients at {', '.join(missing)} are not listed; {_NAME_ALL}")
         self.reached, self.gaps = dict(sorted(reached.items())), gaps
 

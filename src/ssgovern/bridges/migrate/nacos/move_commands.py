@@ -148,7 +148,9 @@ async def _run(
     server = OldNacosClient(http, credentials, {BRIDGE_HEADER: "1"})
     client = ClusterClient(lambda: connected(target, name="ss-govern migrate"))
     progress = BridgeProgress(as_json=target.json, with_time=with_time)
-    names = [options.name] if options.name else [each.authority for each in http.servers]
+    names = (
+        [options.name] if options.name else [old_server.authority for old_server in http.servers]
+    )
     try:
         register = await find_move(client, names)
         return await work(NacosMove(target, register, server, options, progress))
@@ -209,8 +211,8 @@ async def _may_finish(move: NacosMove, logs: tuple[Path, ...], *, force: bool) -
     if (report := (await move.register.reports()).get(move.register.origin)) and report.stranded:
         # Both sides have their copies, so the comparison finds no difference.
         obstacles.append(f"{report.stranded} instances are on neither side; switch forward again")
-    for each in obstacles:
-        move.progress.note(f"{'ignored' if force else 'cannot finish'}: {each}")
+    for obstacle in obstacles:
+        move.progress.note(f"{'ignored' if force else 'cannot finish'}: {obstacle}")
     return force or not obstacles
 
 

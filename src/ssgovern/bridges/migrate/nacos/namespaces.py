@@ -44,13 +44,20 @@ async def namespaces_with_services(
         used = names.get("services", names.get("META-INF/services", {}))
         return list(filter(None, object_in(used, "names")))
     ids = dict.fromkeys(map(text_in, await client.find(NacosRoute.CLIENTS) or ()))
-    due = [each for each in ids if each not in asked]
-    due = list(islice([*due, *(each for each in asked if each in ids)], clients_max or len(due)))
-    lists = await for_each(due, lambda it: client.find(NacosRoute.PUBLISHED, {"clientId": it}))
-    for each in (asked.keys() - ids.keys()) | (asked.keys() & due):
-        del asked[each]
+    due = [namespace_id for namespace_id in ids if namespace_id not in asked]
+    due = list(
+        islice(
+            [*due, *(namespace_id for namespace_id in asked if namespace_id in ids)],
+            clients_max or len(due),
+        )
+    )
+    lists = await for_each(
+        due, lambda client_id: client.find(NacosRoute.PUBLISHED, {"clientId": client_id})
+    )
+    for namespace_id in (asked.keys() - ids.keys()) | (asked.keys() & due):
+        del asked[namespace_id]
     asked.update(dict.fromkeys(due))
-    rows = (row for each in lists for row in objects_in(each or [], "services"))
+    rows = (row for listing in lists for row in objects_in(listing or [], "services"))
     return sorted({text_in(row.get("namespaceId")) or PUBLIC for row in rows})
 
 

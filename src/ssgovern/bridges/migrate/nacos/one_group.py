@@ -86,11 +86,11 @@ class NacosSide:
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List every wanted service, and look up the known instances that the lists omit."""
         services = [name for name in await self._services() if wanted(name)]
-        found = [each for listed in await for_each(services, self._list) for each in listed]
+        found = [instance for listed in await for_each(services, self._list) for instance in listed]
         listed_places = dict.fromkeys(map(_place, found))
-        for each in found:
-            if not each.origin:
-                self._disabled_copies.pop(_place(each), None)
+        for instance in found:
+            if not instance.origin:
+                self._disabled_copies.pop(_place(instance), None)
         missing = [place for place in self._known if place not in listed_places]
         found += filter(None, await for_each(missing, self._find_unlisted))
         self._known = dict.fromkeys(map(_place, found))
@@ -164,7 +164,7 @@ class NacosSide:
         async def completed(key: NacosKey) -> dict[str, Any] | None:
             row = rows[key]
             if "content" not in row:
-                stamp = (*key, *(text_in(row.get(it)) for it in ("md5", "type", "appName")))
+                stamp = (*key, *(text_in(row.get(field)) for field in ("md5", "type", "appName")))
                 known = self._details.get(stamp) if row.get("md5") else None
                 details[stamp] = known or await self._admin.find(NacosRoute.ITEM, key.of_item())
                 return None if details[stamp] is None else row | object_in(details[stamp], "item")
@@ -228,11 +228,13 @@ class NacosSide:
             )
 
     async def _is_taken(self, copy: SideInstance) -> bool:
-        there = [each for each in await self._list(copy.service) if each.key == copy.key]
+        there = [
+            instance for instance in await self._list(copy.service) if instance.key == copy.key
+        ]
         if not there and (disabled := await self._find_unlisted(_place(copy))):
             self._known[_place(disabled)] = None
             there = [disabled]
-        return any(each.origin != copy.origin for each in there)
+        return any(instance.origin != copy.origin for instance in there)
 
     async def _deregister(self, copy: SideInstance) -> None:
         await self._client.change(NacosRoute.DEREGISTER, self._names(_place(copy)))
@@ -252,7 +254,11 @@ def read_nacos(service: str, document: object) -> list[SideInstance]:
     """Return the instances in a ServiceInfo. Raises OldRegistryError."""
     hosts = objects_in(object_in(document, "hosts").get("hosts"), "hosts")
     # Skip entries with port 0. Dubbo registers its consumers that way, and they are never called.
-    return [SideInstance(service, it) for it in map(translation.nacos_instance, hosts) if it.port]
+    return [
+        SideInstance(service, instance)
+        for instance in map(translation.nacos_instance, hosts)
+        if instance.port
+    ]
 
 
 def read_nacos_items(rows: object, item_group: str | None) -> list[OldItem]:

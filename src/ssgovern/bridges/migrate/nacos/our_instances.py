@@ -65,17 +65,19 @@ class OurInstances(OurSide):
             if summary in known:
                 return known[summary]
             stored = await stored_instances(registry, summary.key)
-            return [_placed(summary.key, each) for each in stored]
+            return [_placed(summary.key, instance) for instance in stored]
 
         services = [
-            each
+            service
             for listed in await for_each(await self.find_namespaces(), list_one)
-            for each in listed
-            if each in known
-            or (wanted(shown(each.key)) and not is_reserved(each.key, is_item=False))
+            for service in listed
+            if service in known
+            or (wanted(shown(service.key)) and not is_reserved(service.key, is_item=False))
         ]
         self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
-        return self._memory.merge([each for found in self._unchanged.values() for each in found])
+        return self._memory.merge(
+            [instance for found in self._unchanged.values() for instance in found]
+        )
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy."""

@@ -62,13 +62,13 @@ class OurItems:
         """Return the number of each item's newest version."""
 
         async def groups(namespace: str) -> list[tuple[str, str]]:
-            return [(namespace, each) for each in await (await self._of(namespace)).groups()]
+            return [(namespace, group) for group in await (await self._of(namespace)).groups()]
 
         async def items(place: tuple[str, str]) -> dict[ServiceKey, int]:
             listed = await (await self._of(place[0])).items(group=place[1])
             return {ServiceKey(*place, e.name): max(e.version.version, e.trial) for e in listed}
 
-        places = [each for found in await for_each(namespaces, groups) for each in found]
+        places = [group_key for found in await for_each(namespaces, groups) for group_key in found]
         return {
             key: newest
             for found in await for_each(places, items)
@@ -89,12 +89,14 @@ class OurItems:
 
     def last_copied(self, item: OurItem) -> int:
         """Return the number of the newest version that the bridge has published; 0 if none."""
-        return next((each.version for each in item.history if each.comment == self._comment), 0)
+        return next(
+            (version.version for version in item.history if version.comment == self._comment), 0
+        )
 
     async def state_at(self, item: OurItem, number: int) -> ItemState | None:
         """Return an item as it was when a version was its newest; None if that is not known."""
-        key, versions = item.key, [each for each in item.history if each.version <= number]
-        present = next((each for each in versions if each.audience is None), None)
+        key, versions = item.key, [version for version in item.history if version.version <= number]
+        present = next((version for version in versions if version.audience is None), None)
         if present is None or present.deleted:
             return None
         items = await self._of(key.namespace)

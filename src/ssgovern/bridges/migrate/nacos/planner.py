@@ -74,7 +74,9 @@ class CyclePlanner:
         if self.resumes_way_back and has_ours:
             self.resumes_way_back = False
             originals = map(_original_of, self.inward.copies.values())
-            self.switches.resume_way_back([it for it in originals if it.instance.ephemeral], now_s)
+            self.switches.resume_way_back(
+                [original for original in originals if original.instance.ephemeral], now_s
+            )
         # A new bridge may be in the middle of a switch, so it starts as after an outage.
         if self._is_new or not (has_nacos or lists.is_nacos_awaited):
             self.inward.hold_all(now_s)
@@ -104,13 +106,13 @@ class CyclePlanner:
 
     def _plan(self, changes: list[CopyChange], now_s: float, *, to_nacos: bool) -> SidePlan:
         if self.switches.is_switching(now_s) and sum(map(_is_double, changes)) > _DOUBLES_MAX:
-            changes = [each for each in changes if not _is_double(each)]
+            changes = [removal for removal in changes if not _is_double(removal)]
         updates = self.switches.updates(to_nacos=to_nacos)
         plan = SidePlan(updates, [])
-        for each in sorted(changes, key=_urgency):
-            why = each.why or self.switches.explain(each.copy.key, is_from_nacos=not to_nacos)
-            if not isinstance(updates.get(each.copy.key), HandOver):
-                plan.copies.append(each._replace(why=_HAS_MOVED if _is_double(each) else why))
+        for removal in sorted(changes, key=_urgency):
+            why = removal.why or self.switches.explain(removal.copy.key, is_from_nacos=not to_nacos)
+            if not isinstance(updates.get(removal.copy.key), HandOver):
+                plan.copies.append(removal._replace(why=_HAS_MOVED if _is_double(removal) else why))
         return plan
 
     def _repairs(
@@ -121,7 +123,7 @@ class CyclePlanner:
             return []
         return [
             PutCopy(copy, None, f"Nacos's server {omitted[key]} omits it")
-            for key in sorted(omitted.keys() - {each.copy.key for each in changes})
+            for key in sorted(omitted.keys() - {removal.copy.key for removal in changes})
             if (copy := self.outward.wanted(key))
         ]
 
@@ -130,8 +132,8 @@ class CyclePlanner:
     ) -> list[CopyChange]:
         """Explain the writes of copies that were intact, and whose originals have not changed."""
         self.undone = {text: at_s for text, at_s in self.undone.items() if now_s - at_s < _UNDONE_S}
-        copies = {each.key: each for each in listed if each.origin == self.outward.origin}
-        planned = {each.copy.key: each for each in changes}
+        copies = {placed.key: placed for placed in listed if placed.origin == self.outward.origin}
+        planned = {removal.copy.key: removal for removal in changes}
         is_calm = now_s > self._recovered_at_s and not self.switches.is_switching(now_s)
         for key, change in planned.items():
             before, now = self._intact.get(key), copies.get(key)
@@ -140,7 +142,7 @@ class CyclePlanner:
                 if edit and (now or is_calm):
                     self.undone[f"{key.service} {before.instance.address} {edit}"] = now_s
                     planned[key] = change._replace(why=f"the copy {edit} in Nacos")
-        self._intact = {key: each for key, each in copies.items() if key not in planned}
+        self._intact = {key: copy for key, copy in copies.items() if key not in planned}
         return list(planned.values())
 
 
@@ -153,7 +155,7 @@ def _edit_between(before: SideInstance, now: SideInstance | None) -> str:
 
 
 def _original_of(copy: SideInstance) -> PlacedInstance:
-    metadata = {key: it for key, it in copy.instance.metadata.items() if key not in MARKS}
+    metadata = {key: value for key, value in copy.instance.metadata.items() if key not in MARKS}
     instance = replace(copy.instance, id=copy.original_id, metadata=metadata)
     return replace(as_placed(copy), instance=instance)
 

@@ -59,14 +59,14 @@ class NacosReader:
     async def hosts(self, namespaces: Iterable[str]) -> dict[NacosKey, tuple[NacosHost, ...]]:
         """Return only the instances of some namespaces, in all groups."""
         listed = await for_each(namespaces, self._list_services)
-        self._hosts = {key: hosts for each in listed for key, hosts in each.items()}
+        self._hosts = {key: hosts for page in listed for key, hosts in page.items()}
         return {key: hosts for key, (_, hosts) in self._hosts.items()}
 
     async def services(self, namespaces: Iterable[str]) -> list[NacosService]:
         """Return the services of some namespaces, in all groups."""
         before = self._hosts
         await self.hosts(namespaces)
-        self._details = {key: it for key, it in self._details.items() if key in self._hosts}
+        self._details = {key: detail for key, detail in self._details.items() if key in self._hosts}
         due = dict.fromkeys(islice(self._details, IN_TURN))
         for key, (_, hosts) in self._hosts.items():
             # Only an instance shows whether a service of Nacos 2 is persistent.
@@ -103,7 +103,7 @@ class NacosReader:
             query = key.of_service() | {"clusterName": hosts[0].instance.zone or "DEFAULT"}
             if (page := await self.client.find(NacosRoute.FIRST_INSTANCE, query)) is not None:
                 first = objects_in(object_in(page, "instances").get("list"), "instances")
-                is_persistent = any(each.get("ephemeral") is False for each in first)
+                is_persistent = any(host.get("ephemeral") is False for host in first)
         selector, checkers = pairs_in(row.get("selector")).get("type", ""), _checkers(row)
         self._details.pop(key, None)
         self._details[key] = ServiceDetail(
@@ -111,16 +111,20 @@ class NacosReader:
             pairs_in(row.get("metadata")),
             "" if selector == "none" else selector,
             is_persistent,
-            tuple(name for name, it in checkers if is_persistent and it not in ("TCP", NO_CHECKER)),
-            tuple(name for name, it in checkers if it == NO_CHECKER),
+            tuple(
+                name
+                for name, checker in checkers
+                if is_persistent and checker not in ("TCP", NO_CHECKER)
+            ),
+            tuple(name for name, checker in checkers if checker == NO_CHECKER),
         )
         return self._details[key]
 
     async def items(self, namespaces: Iterable[str]) -> dict[NacosKey, ItemState]:
         """Return the items of some namespaces, with their attributes and beta releases."""
         listed = await for_each(namespaces, self._list_items, _ITEM_LISTINGS_AT_ONCE)
-        rows = {key: row for each in listed for key, row in each.items()}
-        self._items = {key: it for key, it in self._items.items() if key in rows}
+        rows = {key: row for page in listed for key, row in page.items()}
+        self._items = {key: item for key, item in self._items.items() if key in rows}
         due = dict.fromkeys(islice(self._items, IN_TURN))
         for key, row in rows.items():
             known = self._items.get(key)
@@ -134,7 +138,9 @@ class NacosReader:
         """Return a value for each item that changes with its content."""
         rows = await self.client.pages(NacosRoute.ITEMS, NacosKey(namespace, "", "").of_item())
         return {
-            NacosKey.of_row(namespace, row): hash(tuple(text_in(row.get(it)) for it in _CHANGING))
+            NacosKey.of_row(namespace, row): hash(
+                tuple(text_in(row.get(field)) for field in _CHANGING)
+            )
             for row in objects_in(rows, "items")
         }
 
@@ -160,7 +166,9 @@ def _hosts(clusters: object) -> tuple[NacosHost, ...]:
             fields |= {"ip": without_brackets(ip), "clusterName": cluster}
             if (metadata := pairs_in(row.get("metadata"))).get(ORIGIN, "").startswith("nacos/"):
                 # Java's client 1.4 has adopted the marks of its copy in ss-govern.
-                fields["metadata"] = {key: it for key, it in metadata.items() if key not in MARKS}
+                fields["metadata"] = {
+                    key: value for key, value in metadata.items() if key not in MARKS
+                }
             hosts.append(NacosHost(nacos_instance(fields), ip))
     return tuple(hosts)
 
@@ -171,9 +179,9 @@ def _checkers(service: dict[str, Any]) -> list[tuple[str, str]]:
         object_in(service.get("clusterMap") or {}, "clusters").values()
     )
     found = []
-    for each in objects_in(clusters, "clusters"):
-        kind = pairs_in(each.get("healthChecker")).get("type", "TCP")
-        if kind == "TCP" and each.get("useInstancePortForCheck") is False:
+    for cluster in objects_in(clusters, "clusters"):
+        kind = pairs_in(cluster.get("healthChecker")).get("type", "TCP")
+        if kind == "TCP" and cluster.get("useInstancePortForCheck") is False:
             kind = "TCP on another port"
-        found.append((text_in(each.get("name") or each.get("clusterName")), kind))
+        found.append((text_in(cluster.get("name") or cluster.get("clusterName")), kind))
     return sorted(found)

@@ -29,7 +29,9 @@ class MoveRegister:
 
     async def reports(self) -> dict[str, BridgeReport]:
         """Return the reports of all moves that are not finished, by origin."""
-        return {each.origin: each for each in await bridge_reports(await self.client.registry())}
+        return {
+            report.origin: report for report in await bridge_reports(await self.client.registry())
+        }
 
     async def store(self, report: BridgeReport) -> None:
         """Replace this move's report."""
@@ -55,7 +57,7 @@ class MoveRegister:
         """Return the number of this move's bridges that have a session."""
         registry = await self.client.registry(_RUNNING.namespace)
         listed = await registry.get(_RUNNING.service, group=_RUNNING.group)
-        return sum(each.metadata.get("origin") == self.origin for each in listed)
+        return sum(instance.metadata.get("origin") == self.origin for instance in listed)
 
     async def is_finished(self) -> bool:
         """Whether the point of no return has passed."""
@@ -74,11 +76,11 @@ class MoveRegister:
 
 async def find_move(client: ClusterClient, names: list[str]) -> MoveRegister:
     """Return the move that has begun under one of a Nacos's names, or else a new one."""
-    moves = [MoveRegister(client, f"nacos/{each}") for each in sorted(names)]
+    moves = [MoveRegister(client, f"nacos/{name}") for name in sorted(names)]
     try:
-        for each in moves:
-            if await each.is_finished() or each.origin in await each.reports():
-                return each
+        for move in moves:
+            if await move.is_finished() or move.origin in await move.reports():
+                return move
     except PermissionDeniedError:
         raise PermissionDeniedError("this command needs a token with the role admin") from None
     return moves[0]

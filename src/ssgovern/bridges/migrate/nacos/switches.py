@@ -166,7 +166,11 @@ class SwitchTracker:
     def updates(self, *, to_nacos: bool) -> dict[ServiceAddress, CarryChanges | HandOver]:
         """Return the writes that one side needs before those of its mirror."""
         pending = ((key, state.pending) for key, state in self._states.items())
-        return {key: it for key, it in pending if it and it.is_to_nacos == to_nacos}
+        return {
+            key: hand_over
+            for key, hand_over in pending
+            if hand_over and hand_over.is_to_nacos == to_nacos
+        }
 
     def on_updated(self, key: ServiceAddress, update: CarryChanges | HandOver) -> None:
         """Record that a side has answered a write. A newer one for that address stays due."""
@@ -211,13 +215,13 @@ class SwitchTracker:
         new_here = [] if ours is None else self._read(self._ours, ours, now_s)
         if is_first:
             new_here = self._arrived_unseen()
-        for each in new_there:
-            handed = self._states.get(each.key, _SETTLED).handed
+        for placed in new_there:
+            handed = self._states.get(placed.key, _SETTLED).handed
             # A copy that was handed over as healthy shows up whether or not its client is there.
             if handed is None or not handed.instance.instance.healthy:
-                self._on_arrived(each, self._nacos, self._ours, now_s)
-        for each in new_here:
-            self._on_arrived(each, self._ours, self._nacos, now_s)
+                self._on_arrived(placed, self._nacos, self._ours, now_s)
+        for placed in new_here:
+            self._on_arrived(placed, self._ours, self._nacos, now_s)
         for key, state in self._states.items():
             self._expire(key, state, now_s)
         for side, other in ((self._nacos, self._ours), (self._ours, self._nacos)):
@@ -228,7 +232,7 @@ class SwitchTracker:
         for key in [key for key, state in self._states.items() if state == _SETTLED]:
             del self._states[key]
         kept = (state.stand_in for state in self._states.values() if state.stand_in)
-        stand_ins = MirrorLists([it.instance for it in kept], [])
+        stand_ins = MirrorLists([timed.instance for timed in kept], [])
         return stand_ins if nacos is None else self._lists_of_nacos(), self._lists_of_ours()
 
     def _read(
@@ -237,25 +241,25 @@ class SwitchTracker:
         """Store a new list, and return the originals that are new or have become healthy."""
         before, was_known = side.present, side.listed_at_s > -math.inf
         side.listed, side.present, side.listed_at_s = listed, {}, now_s
-        for each in listed:
-            if not each.origin and not is_portless(each.instance):
-                first = side.present.setdefault(each.key, each)
-                if each.instance.healthy and not first.instance.healthy:
-                    side.present[each.key] = each
+        for placed in listed:
+            if not placed.origin and not is_portless(placed.instance):
+                first = side.present.setdefault(placed.key, placed)
+                if placed.instance.healthy and not first.instance.healthy:
+                    side.present[placed.key] = placed
         for key in before.keys() - side.present.keys():
             self._states[key].at(side).gone = _Timed(before[key], now_s)
         new = []
-        for key, each in side.present.items():
-            if (was := before.get(key)) is each:
+        for key, placed in side.present.items():
+            if (was := before.get(key)) is placed:
                 continue
-            is_healthy, was_healthy = each.instance.healthy, was and was.instance.healthy
+            is_healthy, was_healthy = placed.instance.healthy, was and was.instance.healthy
             if state := self._states.get(key):
                 at = state.at(side)
                 at.gone, at.failed = None, None if is_healthy else at.failed
             if was and was_healthy and not is_healthy:
                 self._states[key].at(side).failed = _Timed(was, now_s)
-            elif is_healthy and was_known and not (was_healthy or (was and _is_persistent(each))):
-                new.append(each)
+            elif is_healthy and was_known and not (was_healthy or (was and _is_persistent(placed))):
+                new.append(placed)
         return new
 
     def _at(self, side: _Side) -> Iterator[tuple[ServiceAddress, _AtSide]]:
@@ -264,10 +268,10 @@ class SwitchTracker:
     def _arrived_unseen(self) -> list[PlacedInstance]:
         """Find the instances that came while no bridge ran: each is still beside its copy."""
         arrived = []
-        for each in self._ours.listed:
-            new = self._ours.present.get(each.key)
-            if new and each.origin.startswith("nacos/") and each.key not in self._nacos.present:
-                self._states[each.key].nacos.gone = _Timed(each, -math.inf)
+        for placed in self._ours.listed:
+            new = self._ours.present.get(placed.key)
+            if new and placed.origin.startswith("nacos/") and placed.key not in self._nacos.present:
+                self._states[placed.key].nacos.gone = _Timed(placed, -math.inf)
                 arrived.append(new)
         return arrived
 
@@ -339,17 +343,17 @@ class SwitchTracker:
     def _follow_way_back(self, lost: Collection[str], now_s: float) -> None:
         ours, nacos = self._ours, self._nacos
         before = {key: at.failed.instance for key, at in self._at(ours) if at.failed}
-        failed = [it for it in before.values() if it.lifespan is Lifespan.HEARTBEATS]
+        failed = [placed for placed in before.values() if placed.lifespan is Lifespan.HEARTBEATS]
         arrivals = ((key, at.arrived_s) for key, at in self._at(nacos) if at.arrived_s is not None)
         moved = {key[1:] for key, at_s in arrivals if now_s - at_s < _EVIDENCE_S}
         if (moved or failed or lost) and now_s - self._back_at_s > _EVIDENCE_S:
             clients = [
-                before.get(key, each)
-                for key, each in ours.present.items()
-                if each.lifespan in (Lifespan.CONNECTION, Lifespan.HEARTBEATS)
+                before.get(key, placed)
+                for key, placed in ours.present.items()
+                if placed.lifespan in (Lifespan.CONNECTION, Lifespan.HEARTBEATS)
             ]
-            beating = [each for each in clients if each.lifespan is Lifespan.HEARTBEATS]
-            cut = [each for each in clients if each.connection in lost]
+            beating = [placed for placed in clients if placed.lifespan is Lifespan.HEARTBEATS]
+            cut = [placed for placed in clients if placed.connection in lost]
             enough = min(_SWITCH_MOVES, _SWITCH_SHARE * count_processes(clients))
             # A Nacos that fails shows no arrivals, so only our nodes can reveal that switch.
             is_cut = len(cut) >= _SWITCH_SHARE * len(clients) and _is_several(cut)
@@ -357,15 +361,15 @@ class SwitchTracker:
                 self._expect_in_nacos(clients, now_s)
             elif count_processes(failed) > max(1, count_processes(beating) / 2):
                 self._expect_in_nacos(beating, now_s)
-        for each in failed:
-            if each.key in ours.present:
+        for placed in failed:
+            if placed.key in ours.present:
                 # It has probably crashed. If it has moved, its next heartbeat makes it healthy.
-                self._hand_over([ours.present[each.key]], now_s)
+                self._hand_over([ours.present[placed.key]], now_s)
 
     def _end_hand_overs(self, now_s: float) -> None:
         ours, nacos = self._ours, self._nacos
         handed = [(key, state, state.handed) for key, state in self._states.items() if state.handed]
-        marked = {each.key for each in nacos.listed if each.origin} if handed else set()
+        marked = {placed.key for placed in nacos.listed if placed.origin} if handed else set()
         for key, state, (original, since_s) in handed:
             is_unlisted = key in marked and now_s - since_s < _HOLDS_MAX * self._hold_s
             here, there = ours.present.get(key), nacos.present.get(key)
@@ -390,24 +394,28 @@ class SwitchTracker:
             return is_fresh and it is not None and it.instance.healthy and not is_handed
 
         listed = chain(self._ours.present, self._nacos.present)
-        for each in self._way_back.find_stranded(is_here, is_there, now_s, listed):
-            self._states[each.key].stand_in = _Timed(each, now_s)
+        for placed in self._way_back.find_stranded(is_here, is_there, now_s, listed):
+            self._states[placed.key].stand_in = _Timed(placed, now_s)
 
     def _expect_in_nacos(self, clients: Sequence[PlacedInstance], now_s: float) -> None:
-        self._way_back.expect([each for each in clients if each.instance.healthy], now_s)
+        self._way_back.expect([placed for placed in clients if placed.instance.healthy], now_s)
         self._back_at_s = now_s
         expected = [
-            it for it in clients if it.instance.healthy and it.key not in self._nacos.present
+            placed
+            for placed in clients
+            if placed.instance.healthy and placed.key not in self._nacos.present
         ]
-        for each in expected:
-            self._states[each.key].stand_in = _Timed(each, now_s)
-        self._hand_over([it for it in expected if it.lifespan is Lifespan.HEARTBEATS], now_s)
+        for placed in expected:
+            self._states[placed.key].stand_in = _Timed(placed, now_s)
+        self._hand_over(
+            [placed for placed in expected if placed.lifespan is Lifespan.HEARTBEATS], now_s
+        )
 
     def _hand_over(self, originals: Iterable[PlacedInstance], now_s: float) -> None:
-        for each in originals if self._writes_nacos else ():
-            state = self._states[each.key]
-            if state.handed is None and each.key not in self._nacos.present:
-                state.handed, state.pending = _Timed(each, now_s), HandOver(each)
+        for original in originals if self._writes_nacos else ():
+            state = self._states[original.key]
+            if state.handed is None and original.key not in self._nacos.present:
+                state.handed, state.pending = _Timed(original, now_s), HandOver(original)
 
     def _lists_of_nacos(self) -> MirrorLists:
         nacos, ours = self._nacos, self._ours
@@ -429,14 +437,20 @@ class SwitchTracker:
                 or (key in arrived and ours.present[key].lifespan is Lifespan.HEARTBEATS)
             )
         }
-        hidden = leftovers - {it.key for it in nacos.listed if it.origin} if leftovers else set()
+        hidden = (
+            leftovers - {placed.key for placed in nacos.listed if placed.origin}
+            if leftovers
+            else set()
+        )
         handed = {key for key, state in self._states.items() if state.handed}
         return MirrorLists(list(source.values()), _without(nacos.listed, hidden, handed))
 
     def _lists_of_ours(self) -> MirrorLists:
         ours = self._ours
         # A copy in Nacos would swallow the heartbeats of the other stranded clients.
-        source = {it.key: it for it in self.stranded if it.lifespan is Lifespan.CONNECTION}
+        source = {
+            placed.key: placed for placed in self.stranded if placed.lifespan is Lifespan.CONNECTION
+        }
         source |= {key: at.gone.instance for key, at in self._at(ours) if at.gone} | ours.present
         leftovers = set()
         for key, state in self._states.items():
@@ -457,12 +471,12 @@ def _without(
     """Leave out the originals at some addresses, and all instances at others."""
     if not originals and not everything:
         return list(listed)
-    kept = (each for each in listed if each.origin or each.key not in originals)
-    return [each for each in kept if each.key not in everything]
+    kept = (placed for placed in listed if placed.origin or placed.key not in originals)
+    return [placed for placed in kept if placed.key not in everything]
 
 
 def _is_several(instances: Sequence[PlacedInstance]) -> bool:
-    return count_processes(instances) > 1 and len({each.service for each in instances}) > 1
+    return count_processes(instances) > 1 and len({instance.service for instance in instances}) > 1
 
 
 def _is_persistent(each: PlacedInstance) -> bool:

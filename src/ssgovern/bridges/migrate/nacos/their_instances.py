@@ -81,7 +81,10 @@ class TheirInstances:
 
     def include(self, namespaces: Iterable[str]) -> None:
         """Also read the namespaces of Nacos that stand for some of ours."""
-        self.ids |= {self.usual_key(ServiceKey(it, "", "")).namespace: None for it in namespaces}
+        self.ids |= {
+            self.usual_key(ServiceKey(namespace, "", "")).namespace: None
+            for namespace in namespaces
+        }
 
     def their_key(self, place: ServiceKey) -> NacosKey:
         """Return Nacos's name of one of our services."""
@@ -99,24 +102,31 @@ class TheirInstances:
             self._namespaces_at_s = now_s
         since_s = now_s - 2 * LAG_S_MAX
         self._removed_at_s = {key: at for key, at in self._removed_at_s.items() if at > since_s}
-        found = {each.key: each for each in await self.reader.services(list(self.ids))}
+        found = {service.key: service for service in await self.reader.services(list(self.ids))}
         keys, left = our_keys(found, self.names)
         self.services = {ours: found[key] for ours, key in keys.items() if wanted(shown(ours))}
         self.left_behind = [*left, *left_of_services(self.services.values())]
         known, self._placed, self.has_read = self._placed, {}, True
-        self._is_persistent = {k: it for k, it in self._is_persistent.items() if k in self.services}
+        self._is_persistent = {
+            k: is_persistent
+            for k, is_persistent in self._is_persistent.items()
+            if k in self.services
+        }
         for place, (_, hosts, detail) in self.services.items():
             if hosts:
                 self._is_persistent[place] = detail.is_persistent
             stamp, before = (hosts, detail.is_persistent), known.get(place)
             if before is None or before[0] != stamp:
                 lifespan = Lifespan.PERSISTENT if detail.is_persistent else Lifespan.CONNECTION
-                before = stamp, [_placed(place, it, lifespan) for it in hosts if it.instance.port]
-                for each in before[1]:
-                    if self._written.get(each.key) == each.digest:
-                        del self._written[each.key]
+                before = (
+                    stamp,
+                    [_placed(place, host, lifespan) for host in hosts if host.instance.port],
+                )
+                for placed in before[1]:
+                    if self._written.get(placed.key) == placed.digest:
+                        del self._written[placed.key]
             self._placed[place] = before
-        return [each for _, listed in self._placed.values() for each in listed]
+        return [placed for _, listed in self._placed.values() for placed in listed]
 
     async def _find_namespaces(self) -> None:
         await self._client.connect()
@@ -125,12 +135,14 @@ class TheirInstances:
         self.namespaces = await created_namespaces(self._client)
         clients_max = IN_TURN if self.has_read else None
         used = await namespaces_with_services(self._client, self._asked_clients, clients_max)
-        self.ids |= dict.fromkeys([*(each.id for each in self.namespaces), *used])
+        self.ids |= dict.fromkeys([*(namespace.id for namespace in self.namespaces), *used])
 
     async def compare_servers(self) -> None:
         """Update `omitted`. After an overload, Nacos does not always repair its own servers."""
         reached = self.members.reached.items()
-        self._readers = {name: self._readers.get(name) or NacosReader(it) for name, it in reached}
+        self._readers = {
+            name: self._readers.get(name) or NacosReader(client) for name, client in reached
+        }
 
         async def copies_at(server: str) -> tuple[str, set[ServiceAddress]]:
             found = await self._readers[server].hosts(list(self.ids))
@@ -176,14 +188,16 @@ class TheirInstances:
         copy = as_placed(copy)
         self._written.pop(copy.key, None)
         _, listed = self._placed.get(copy.place, (None, ()))
-        there = [each.origin for each in listed if each.key == copy.key]
+        there = [placed.origin for placed in listed if placed.key == copy.key]
         if there and copy.origin not in there:
             return
         if copy.key in self._removed_at_s and len(there) == 1 and not self._has_persistent(copy):
             # Java's client 1.4 adopts the metadata of its copy, and registers with it after each
             # removal. Without such a client, the instance stays unhealthy and expires.
             kept = {
-                k: it for k, it in copy.instance.metadata.items() if k not in (*MARKS, *LIFETIMES)
+                k: value
+                for k, value in copy.instance.metadata.items()
+                if k not in (*MARKS, *LIFETIMES)
             }
             plain = replace(copy.instance, metadata=kept, healthy=False)
             await self.hand_over(replace(copy, instance=plain))
@@ -210,7 +224,7 @@ class TheirInstances:
             code = object_in(self._client.http.json_of(answer), "beat").get("code")
             return code not in translation.UNKNOWN_INSTANCE
 
-        beating = [each for each in copies if not self._has_persistent(as_placed(each))]
+        beating = [copy for copy in copies if not self._has_persistent(as_placed(copy))]
         return await lost_among(beating, beat)
 
     async def hand_over(self, original: PlacedInstance) -> None:

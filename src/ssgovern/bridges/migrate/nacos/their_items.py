@@ -42,7 +42,10 @@ class TheirItems:
         if (now_s := asyncio.get_running_loop().time()) - self._tenants_at_s > _TENANTS_S:
             self._tenants, self._tenants_at_s = await namespaces_with_items(self._client), now_s
         ids = [*nacos.ids, *self._tenants[0], *(key.namespace for key in self._keys.values())]
-        ids += [nacos.usual_key(ServiceKey(each, "", "")).namespace for each in namespaces]
+        ids += [
+            nacos.usual_key(ServiceKey(namespace_id, "", "")).namespace
+            for namespace_id in namespaces
+        ]
         items = await self._reader.items(dict.fromkeys(ids))
         keys, left = our_keys(items, nacos.names, are_items=True)
         # A listing can miss an item, and a read under another name would then confirm its deletion.
@@ -77,7 +80,11 @@ class TheirItems:
             detail = await self._reader.detail(self._nacos.their_key(place))
             return None if detail is None else records.settings_record(detail)
         if records.is_namespace_record(key, self._nacos.names):
-            created = [it for it in await created_namespaces(self._client) if it.id == key.service]
+            created = [
+                namespace
+                for namespace in await created_namespaces(self._client)
+                if namespace.id == key.service
+            ]
             return next(map(records.namespace_record, created), None)
         return await self._reader.item(self._their_key(key))
 
@@ -109,7 +116,7 @@ class TheirItems:
             }
             condition = {"casMd5": _ABSENT_MD5 if old is None else old.md5}
             await change(NacosRoute.PUBLISH, names, form, condition)
-        grey, old_grey = (None if each is None else each.grey for each in (new, old))
+        grey, old_grey = (None if state is None else state.grey for state in (new, old))
         if new is not None and grey is not None and grey != old_grey:
             form = {"content": grey.content.decode(), "type": new.type}
             form["encryptedDataKey"] = grey.data_key

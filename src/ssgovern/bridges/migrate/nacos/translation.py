@@ -64,7 +64,7 @@ def nacos_cluster(listing: SideInstance) -> str:
 
 def sorted_list(text: str) -> tuple[str, ...]:
     """Return the members of a list with commas, in an order that both sides agree on."""
-    return tuple(sorted({each.strip() for each in text.split(",")} - {""}))
+    return tuple(sorted({part.strip() for part in text.split(",")} - {""}))
 
 
 def nacos_item(data_id: str, row: Mapping[str, Any], beta: object = None) -> ItemState:

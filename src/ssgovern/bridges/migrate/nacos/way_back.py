@@ -40,7 +40,7 @@ class WayBack:
     def expect(self, clients: Sequence[PlacedInstance], now_s: float) -> None:
         """Start to watch instances whose clients seem to leave for Nacos."""
         if clients:
-            self._expected |= {each.key: each for each in clients}
+            self._expected |= {placed.key: placed for placed in clients}
             self._expected_at_s = self._stranded_at_s = now_s
             self._stranded_min = max(2, _STRANDED_SHARE * count_processes(self._expected.values()))
 
@@ -54,11 +54,11 @@ class WayBack:
         end_s = self._expected_at_s + self._keep_s
         if now_s >= min(end_s, self._stranded_at_s + _WATCH_S):
             self._expected = {}
-        away = {key: each for key, each in self._expected.items() if not is_here(key)}
+        away = {key: placed for key, placed in self._expected.items() if not is_here(key)}
         if now_s - self._expected_at_s > _MOVE_S:
             # The others have stayed with us, or have come back.
             self._expected = away
-        missing = [each for key, each in away.items() if not is_there(key)]
+        missing = [placed for key, placed in away.items() if not is_there(key)]
         missing = self._unreplaced(
             missing, (key for key in listed if is_here(key) or is_there(key))
         )
@@ -67,8 +67,8 @@ class WayBack:
         else:
             self.stranded, self._missed_at_s = [], {}
         # In a gradual switch, some clients are always on their way, but none of them for long.
-        times_s = [self._missed_at_s.setdefault(each.key, now_s) for each in self.stranded]
-        is_failing = sum(now_s - each > _MOVE_S for each in times_s) >= self._stranded_min
+        times_s = [self._missed_at_s.setdefault(placed.key, now_s) for placed in self.stranded]
+        is_failing = sum(now_s - time_s > _MOVE_S for time_s in times_s) >= self._stranded_min
         self.remaining_s = end_s - now_s if is_failing else 0.0
         return self.stranded
 
@@ -85,10 +85,10 @@ class WayBack:
         listed = set(healthy)
         self._known = self._known or listed | self._expected.keys()
         gained = Counter(key.service for key in listed - self._known)
-        lacking = Counter(each.service for each in missing)
-        return [each for each in missing if gained[each.service] < lacking[each.service]]
+        lacking = Counter(placed.service for placed in missing)
+        return [placed for placed in missing if gained[placed.service] < lacking[placed.service]]
 
 
 def count_processes(instances: Iterable[PlacedInstance]) -> int:
     """Count the addresses, because one process of Dubbo registers many services."""
-    return len({(each.instance.host, each.instance.port) for each in instances})
+    return len({(instance.instance.host, instance.instance.port) for instance in instances})

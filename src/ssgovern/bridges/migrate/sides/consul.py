@@ -99,8 +99,10 @@ class ConsulSide:
         ]
         vanished = [name for name in self._services if name not in names]
         listed = {name.casefold() for name in services}
-        patterns = [it for it in map(unescaped, wanted.patterns) if it.casefold() not in listed]
-        await self._require([_NODES, *(("service", each) for each in (*patterns, *vanished))])
+        patterns = [
+            name for name in map(unescaped, wanted.patterns) if name.casefold() not in listed
+        ]
+        await self._require([_NODES, *(("service", name) for name in (*patterns, *vanished))])
         # A token may be limited to the wanted services, if Consul has confirmed its rights to them.
         if _is_filtered(catalogue) and (wanted == NameFilter() or not self._reports_rights):
             raise _hidden("some services", "service", "*")
@@ -112,7 +114,7 @@ class ConsulSide:
                 raise _hidden(f"instances of {name}", *_NODES)
             return read_consul(name, entries, node)
 
-        found = [each for some in await for_each(services, read_one) for each in some]
+        found = [instance for some in await for_each(services, read_one) for instance in some]
         self._services = services
         return found
 
@@ -146,7 +148,7 @@ class ConsulSide:
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
         """Read the KV store. Only keys under each pattern's literal prefix are fetched."""
         found: dict[str, OldItem] = {}
-        await self._require([("key", each) for each in wanted.patterns])
+        await self._require([("key", name) for name in wanted.patterns])
         for pattern in wanted.patterns:
             prefix = _prefix(pattern)
             query = None if prefix and prefix == pattern else {"recurse": "true"}
@@ -163,7 +165,7 @@ class ConsulSide:
         query = {"recurse": "true"} if key.endswith("/") else None
         answer = await self._send("GET", f"/v1/kv/{quote(key)}", query)
         entries = [] if answer.status == 404 else objects_in(self._http.json_of(answer), "keys")
-        return next((text_in(each["Session"]) for each in entries if each.get("Session")), "")
+        return next((text_in(entry["Session"]) for entry in entries if entry.get("Session")), "")
 
     async def _require(self, readable: Sequence[tuple[str, str]]) -> None:
         """Raise if Consul denies the token to read one of these pairs of resource and pattern.
@@ -306,14 +308,16 @@ def _instance(entry: dict[str, Any], node: dict[str, Any]) -> Instance:
     if isinstance(tags, list) and tags:
         metadata["tags"] = ",".join(map(text_in, tags))
     checks = objects_in(entry.get("Checks") or [], "checks")
-    critical = [text_in(it.get("CheckID")) for it in checks if it.get("Status") == "critical"]
+    critical = [
+        text_in(check.get("CheckID")) for check in checks if check.get("Status") == "critical"
+    ]
     return Instance(
         id=text_in(service.get("ID")),
         host=text_in(service.get("Address")) or text_in(node.get("Address")),
         port=int(number_in(service.get("Port"), 0)),
         weight=weight_in(pairs_in(service.get("Weights")).get("Passing")),
-        healthy=all(each.startswith(_MAINTENANCE) for each in critical),
-        enabled=not any(each.startswith(_MAINTENANCE) for each in critical),
+        healthy=all(check_id.startswith(_MAINTENANCE) for check_id in critical),
+        enabled=not any(check_id.startswith(_MAINTENANCE) for check_id in critical),
         zone=metadata.get("zone", ""),
         version=version_in(metadata),
         metadata=metadata,

@@ -67,7 +67,11 @@ class EurekaSide:
                 f"Eureka answered 403 to {answer.request}; wait if it has just started, or give"
                 " credentials with enough rights"
             )
-        return [each for each in read_eureka(self._http.json_of(answer)) if wanted(each.service)]
+        return [
+            instance
+            for instance in read_eureka(self._http.json_of(answer))
+            if wanted(instance.service)
+        ]
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register the copy of one of our instances in Eureka.

@@ -107,8 +107,8 @@ class OldRegistryHttp:
     def settle_path(self, *, is_root: bool) -> None:
         """Drop or confirm the path that was guessed for the servers."""
         self.servers = [
-            replace(it, path="" if is_root else it.path, may_be_at_root=False)
-            for it in self.servers
+            replace(server, path="" if is_root else server.path, may_be_at_root=False)
+            for server in self.servers
         ]
         self._server = self.servers[0]
 

@@ -78,18 +78,24 @@ class OurSide:
             if summary in known:
                 return known[summary]
             found = await registry.get(summary.service, group=self._group)
-            return [SideInstance(summary.service, each) for each in found]
+            return [SideInstance(summary.service, instance) for instance in found]
 
-        services = [it for it in await registry.services(group=self._group) if wanted(it.service)]
+        services = [
+            service
+            for service in await registry.services(group=self._group)
+            if wanted(service.service)
+        ]
         # A list omits the services that the token may not read, but a read by name is denied.
-        names = {each.service for each in services}
+        names = {service.service for service in services}
         if self._services is None and not names:
             await for_each(wanted.patterns, self._require_readable)
         vanished = sorted((self._services or set()) - names)
         await for_each(vanished, lambda name: registry.get(name, group=self._group))
         self._services = names
         self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
-        return self._memory.merge([each for found in self._unchanged.values() for each in found])
+        return self._memory.merge(
+            [instance for found in self._unchanged.values() for instance in found]
+        )
 
     async def _require_readable(self, pattern: str) -> None:
         registry = await self._cluster_client.registry(self._namespace)

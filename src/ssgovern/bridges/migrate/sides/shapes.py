@@ -34,7 +34,7 @@ def objects_in(value: object, what: str) -> list[dict[str, Any]]:
     """Return a JSON array of objects."""
     if not isinstance(value, list):
         raise unexpected(what)
-    return [object_in(each, what) for each in value]
+    return [object_in(element, what) for element in value]
 
 
 def text_in(value: object) -> str:
@@ -46,7 +46,7 @@ def text_in(value: object) -> str:
 def pairs_in(value: object) -> dict[str, str]:
     """Return flat metadata."""
     pairs = value.items() if isinstance(value, dict) else ()
-    return {text_in(key): text_in(each) for key, each in pairs if key}
+    return {text_in(key): text_in(field_value) for key, field_value in pairs if key}
 
 
 def number_in(value: object, default: float) -> float:

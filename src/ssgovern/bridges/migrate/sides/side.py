@@ -47,7 +47,7 @@ class NameFilter:
 
 
 def _matches(name: str, patterns: Sequence[str]) -> bool:
-    return any(fnmatchcase(name.casefold(), each.casefold()) for each in patterns)
+    return any(fnmatchcase(name.casefold(), pattern.casefold()) for pattern in patterns)
 
 
 class RegistrySource(Protocol):

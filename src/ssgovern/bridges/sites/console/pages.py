@@ -34,12 +34,17 @@ async def _dead_links(site: Site, call: ConsoleCall) -> OverviewPart:
     now_ms = site.backend.runtime.wall_ms()
     dead = [
         (
-            say("sites_why_stale", site=each.name, namespace=name, time=age(each.age_ms(now_ms))),
+            say(
+                "sites_why_stale",
+                site=linked_site.name,
+                namespace=name,
+                time=age(linked_site.age_ms(now_ms)),
+            ),
             f"/sites?{urlencode({'ns': name})}",
         )
         for name, sites in found.items()
-        for each in sites
-        if each.age_ms(now_ms) > status.STALE_MS
+        for linked_site in sites
+        if linked_site.age_ms(now_ms) > status.STALE_MS
     ]
     return OverviewPart(notes=reasons(dead))
 

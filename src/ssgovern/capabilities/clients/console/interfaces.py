@@ -86,37 +86,42 @@ async def _read(site: Site, call: ConsoleCall, key: ServiceKey) -> DubboInterfac
         return None
     if key.service.startswith(DUBBO_PREFIXES):
         names = [key.service.partition(":")[2]]
-    elif own := [each for each in own if is_of_dubbo(each.metadata)]:
+    elif own := [instance for instance in own if is_of_dubbo(instance.metadata)]:
         services = await (await search_for(site, call)).services_of(key.service)
         mine = (
             e.service for e in services if e[:2] == key[:2] and e.service.startswith(_PROVIDERS)
         )
-        names = sorted(each.removeprefix(_PROVIDERS) for each in mine)
+        names = sorted(service.removeprefix(_PROVIDERS) for service in mine)
     else:
         return None
     found: dict[str, DubboInterface] = {}
     for name in names[: limits.CONSOLE_ROWS_MAX]:
-        one = found[name] = _interface(name)
-        one.url = service_url(key._replace(service=_PROVIDERS + name))
-        for prefix, side in ((_PROVIDERS, one.providers), (_CONSUMERS, one.consumers)):
-            for each in await instances(prefix + name):
-                address = each.address if prefix == _PROVIDERS else each.host
-                side.setdefault(each.metadata.get("application", ""), set()).add(address)
-                one.methods |= _methods(each.metadata) if prefix == _PROVIDERS else set()
+        interface = found[name] = _interface(name)
+        interface.url = service_url(key._replace(service=_PROVIDERS + name))
+        for prefix, side in ((_PROVIDERS, interface.providers), (_CONSUMERS, interface.consumers)):
+            for instance in await instances(prefix + name):
+                address = instance.address if prefix == _PROVIDERS else instance.host
+                side.setdefault(instance.metadata.get("application", ""), set()).add(address)
+                interface.methods |= _methods(instance.metadata) if prefix == _PROVIDERS else set()
     if not names:
         found, is_cut = await _defined(site, call, key, own)
     # Only consumers follow an interface's routes, whereas its providers also follow each other.
-    by_topic = {key._replace(service=_PROVIDERS + name): one for name, one in found.items()}
-    for name, one in found.items():
+    by_topic = {
+        key._replace(service=_PROVIDERS + name): dubbo_interface
+        for name, dubbo_interface in found.items()
+    }
+    for name, interface in found.items():
         for item in (name + _ROUTES, name.replace(_NESTED, "$") + _ROUTES):
-            by_topic[topic_of(CONFIG, ServiceKey(key.namespace, "dubbo", item))] = one
+            by_topic[topic_of(CONFIG, ServiceKey(key.namespace, "dubbo", item))] = interface
     followers = await (await search_for(site, call)).by_topics(by_topic)
     for program in followers.programs:
-        routes = [by_topic[topic_of(CONFIG, each)] for each in program.listens]
-        lists = (by_topic[each] for each in program.subscribes)
-        for one in (*routes, *(e for e in lists if program.application not in e.providers)):
-            if program.application or not any(program.address in e for e in one.consumers.values()):
-                one.consumers.setdefault(program.application, set()).add(program.address)
+        routes = [by_topic[topic_of(CONFIG, service_key)] for service_key in program.listens]
+        lists = (by_topic[service_key] for service_key in program.subscribes)
+        for interface in (*routes, *(e for e in lists if program.application not in e.providers)):
+            if program.application or not any(
+                program.address in e for e in interface.consumers.values()
+            ):
+                interface.consumers.setdefault(program.application, set()).add(program.address)
     is_cut = is_cut or len(names) > len(found) or followers.more or bool(followers.failed)
     return DubboInterfaces(list(found.values()), not names, is_cut)
 
@@ -171,7 +176,7 @@ async def _contents(
 async def hits(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
     """Find interfaces by name. One without a service of its own leads to its applications."""
     reach = None if site.access is None else site.access.reach(call.who, "read")
-    keys = [each.key for each in site.summary.within(reach).lines]
+    keys = [counts.key for counts in site.summary.within(reach).lines]
     wanted, found = text.replace("$", _NESTED).casefold(), []
     for key in keys:
         if key.service.startswith(_PROVIDERS) and wanted in key.service.split(":")[1].casefold():

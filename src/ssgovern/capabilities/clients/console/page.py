@@ -24,8 +24,8 @@ async def listing(site: Site, call: ConsoleCall) -> Response:
         site.access.check_somewhere(call.who, "admin")
     found = await list_clients(site.backend.cluster_client, limits.HTTP_FORWARD_MS / 1000.0)
     text = table_query_of(call).q.strip()
-    groups = [each for each in found.groups if each.matches(text)]
-    shown = [(each, span(each.idle_ms)) for each in groups[: limits.CONSOLE_ROWS_MAX]]
+    groups = [group for group in found.groups if group.matches(text)]
+    shown = [(group, span(group.idle_ms)) for group in groups[: limits.CONSOLE_ROWS_MAX]]
     values = {"listing": found, "shown": shown, "total": len(groups), "text": text}
     return site.whole(call, "clients", "clients", values)
 
@@ -50,6 +50,6 @@ async def hits(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
     if len(text) < _SEARCHED_CHARS_MIN:
         return []
     names = sorted(await (await search_for(site, call)).applications(text))
-    if matching := [each for each in names if text.casefold() in each.casefold()]:
-        return [SearchHit(each, f"/uses?q={part(each)}") for each in matching]
+    if matching := [name for name in names if text.casefold() in name.casefold()]:
+        return [SearchHit(name, f"/uses?q={part(name)}") for name in matching]
     return [SearchHit(text, f"/uses?q={part(text)}", " ".join(names[:3]))] if names else []

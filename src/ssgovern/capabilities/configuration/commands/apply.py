@@ -94,7 +94,7 @@ def validations(
     """
     has_library = find_spec("jsonschema") is not None
     # Schemas come first, because a broken one would be blamed on the item that it describes.
-    for name in sorted(files, key=lambda each: not each.endswith(SCHEMA)):
+    for name in sorted(files, key=lambda file: not file.endswith(SCHEMA)):
         version = present.get(name)
         type_ = type_of(name) if version is None else version.type
         own = name + SCHEMA
@@ -166,7 +166,7 @@ async def apply(
     check_patterns(files, secrets)
     async with connected(target) as registry:
         configuration, group = registry.configuration, target.group_name
-        present = {each.name: each.version for each in await configuration.items(group=group)}
+        present = {item.name: item.version for item in await configuration.items(group=group)}
         for validation in validations(files, present):
             name = validation.text.name
             async with hiding_secrets(configuration, group, name, secret=is_named(name, secrets)):

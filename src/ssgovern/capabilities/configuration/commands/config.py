@@ -332,10 +332,10 @@ async def _with_guessed(
     addresses: list[str] = []
     # Publishing needs no right to list the followers.
     with suppress(PermissionDeniedError):
-        for each in (await _followers(registry, target, item)).subscribers if names else ():
-            shown = each.service, each.client_name, f"{each.client_name}?"
-            if each.is_name_guessed and not {*names}.isdisjoint(shown):
-                addresses.append(each.address)
+        for subscriber in (await _followers(registry, target, item)).subscribers if names else ():
+            shown = subscriber.service, subscriber.client_name, f"{subscriber.client_name}?"
+            if subscriber.is_name_guessed and not {*names}.isdisjoint(shown):
+                addresses.append(subscriber.address)
     return tuple(dict.fromkeys((*names, *addresses)))
 
 
@@ -454,19 +454,19 @@ async def history(target: Target, name: str) -> int:
     """Show the versions of an item, the newest first."""
     async with connected(target) as registry:
         found = await registry.configuration.history(name, group=target.group_name)
-        authors = await shown_authors(registry, (each.author for each in found))
+        authors = await shown_authors(registry, (version.author for version in found))
     if target.json:
-        print_json({"versions": [document(name, each) for each in found]})
+        print_json({"versions": [document(name, version) for version in found]})
         return EXIT_OK
     rows = [
         (
-            Cell(str(each.version), "strong"),
-            published_at(each),
-            authors[each.author] or "-",
-            "-" if each.deleted else bytes_text(each.size_bytes),
-            describe(each),
+            Cell(str(version.version), "strong"),
+            published_at(version),
+            authors[version.author] or "-",
+            "-" if version.deleted else bytes_text(version.size_bytes),
+            describe(version),
         )
-        for each in found
+        for version in found
     ]
     columns = ("VERSION", "PUBLISHED", "BY", "SIZE", "COMMENT")
     print_table(columns, rows, right=("VERSION", "SIZE"))

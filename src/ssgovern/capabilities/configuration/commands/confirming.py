@@ -52,7 +52,7 @@ class _Source:
         self._watches.report_again(self._view.key)
 
     def close(self) -> None:
-        self._view.users = tuple(each for each in self._view.users if each != self._usage)
+        self._view.users = tuple(usage for usage in self._view.users if usage != self._usage)
         self._watches.release(self._watch, self)
 
     def _note_version(self) -> None:
@@ -104,7 +104,7 @@ class Confirmations:
 
     def contents(self) -> Mapping[_Source, object]:
         """Return what a file is made from. Call this before the next `await` after reading them."""
-        return {each: each.content for each in self._sources.values()}
+        return {source: source.content for source in self._sources.values()}
 
     def settle(self, contents: Mapping[_Source, object], rejection: str = "") -> None:
         """Confirm contents, or reject those that the file lacks. Every reader sees `rejection`."""

@@ -97,22 +97,22 @@ async def compare(
         labels = await _labels(registry, target, other)
     if target.json:
         sides = {"source": target.namespace, "target": other.namespace}
-        items = [_document(each) for each in found.items if each.status != "same"]
+        items = [_document(item) for item in found.items if item.status != "same"]
         respelled = [
-            {"group": item.group, "name": item.name, **each._asdict()}
+            {"group": item.group, "name": item.name, **difference._asdict()}
             for item in found.items
-            for each in item.respelled
+            for difference in item.respelled
         ]
         reordered = [
-            {"group": item.group, "name": item.name, "key": each}
+            {"group": item.group, "name": item.name, "key": key}
             for item in found.items
-            for each in item.reordered
+            for key in item.reordered
         ]
         notices = {"respelled": respelled, "reordered": reordered}
         print_json(sides | {"same": found.same, "items": items} | notices)
     else:
-        for each in found.items:
-            click.echo("\n".join(map(visible, _lines(each, *labels))))
+        for item in found.items:
+            click.echo("\n".join(map(visible, _lines(item, *labels))))
         n, to = found.counts, visible(labels[1])
         click.echo(
             f"{counted(found.same + n['lacking'] + n['other'], 'item')}: {found.same:,} equal,"
@@ -122,14 +122,16 @@ async def compare(
             f"keys: {n['missing']:,} missing in {to}, {n['extra']:,} only in {to},"
             f" {n['changed']:,} with other values, {n['respelled']:,} spelled differently"
         )
-    different = (each for each in found.items if each.status != "same")
-    fails = any(fail_on == "any" or each.rank <= 1 for each in different)
+    different = (item for item in found.items if item.status != "same")
+    fails = any(fail_on == "any" or difference.rank <= 1 for difference in different)
     return EXIT_FAILED if fails else EXIT_OK
 
 
 def _place(registry: Registry, namespace: str, group: str, name: str) -> comparing.Place:
     items = in_namespace(registry, namespace).configuration
-    return comparing.Place(namespace, group, name, items, lambda of, it: items.get(it, group=of))
+    return comparing.Place(
+        namespace, group, name, items, lambda of, item_name: items.get(item_name, group=of)
+    )
 
 
 async def _labels(registry: Registry, source: Target, target: Target) -> tuple[str, str]:
@@ -140,14 +142,14 @@ async def _labels(registry: Registry, source: Target, target: Target) -> tuple[s
 
 
 def _lines(item: ItemDifference, source: str, target: str) -> Iterator[str]:
-    labels = [each.rjust(max(len(source), len(target))) for each in (source, target)]
+    labels = [place.rjust(max(len(source), len(target))) for place in (source, target)]
     states = {"missing": f"missing in {target}", "extra": f"only in {target}"}
     notes = states.get(item.status), "secret" if item.is_secret else "", item.problem
     yield ": ".join(filter(None, (f"{item.group}/{item.name}", *notes)))
-    for each in item.missing:
-        yield f"  {states['missing']}: {each.key} = {_short(each.source)}"
-    for each in item.extra:
-        yield f"  {states['extra']}: {each.key} = {_short(each.target)}"
+    for difference in item.missing:
+        yield f"  {states['missing']}: {difference.key} = {_short(difference.source)}"
+    for difference in item.extra:
+        yield f"  {states['extra']}: {difference.key} = {_short(difference.target)}"
     for (key, own, other), marks in zip(item.changed, item.marks, strict=True):
         if own == other:
             yield f"  differs: {key}, in a hidden part of {_short(own)}"
@@ -166,8 +168,8 @@ def _lines(item: ItemDifference, source: str, target: str) -> Iterator[str]:
     for key in item.reordered:
         yield f"  in another order: {key} and a pattern with *; the first match may win"
     for side, label in ((1, source), (0, target)):
-        texts = (_bracketed(each.parts) or each.text for each in _own_lines(item, side))
-        yield from (f"  line only in {label}: {each}" for each in texts)
+        texts = (_bracketed(line.parts) or line.text for line in _own_lines(item, side))
+        yield from (f"  line only in {label}: {text}" for text in texts)
     if item.lines and item.lines.more:
         yield f"  and up to {counted(item.lines.more, 'more line')}"
     if item.status == "different" and not (item.missing or item.extra or item.changed):
@@ -176,7 +178,7 @@ def _lines(item: ItemDifference, source: str, target: str) -> Iterator[str]:
 
 def _own_lines(item: ItemDifference, side: int) -> list[DiffLine]:
     lines = (row[side] for row in (item.lines.rows if item.lines else ()))
-    return [each for each in lines if each and each.sign in "+-"]
+    return [line for line in lines if line and line.sign in "+-"]
 
 
 def _short(value: str | None) -> str:
@@ -190,14 +192,14 @@ def _bracketed(parts: Marked) -> str:
 
 def _document(item: ItemDifference) -> dict[str, object]:
     keys = {"missing": item.missing, "extra": item.extra, "changed": item.changed}
-    source, target = ([each.text for each in _own_lines(item, side)] for side in (1, 0))
+    source, target = ([line.text for line in _own_lines(item, side)] for side in (1, 0))
     return {
         "group": item.group,
         "name": item.name,
         "status": item.status,
         "secret": item.is_secret,
         "problem": item.problem or None,
-        **{kind: [each._asdict() for each in rows] for kind, rows in keys.items()},
+        **{kind: [difference._asdict() for difference in rows] for kind, rows in keys.items()},
         "lines": item.lines and {"source": source, "target": target},
     }
 

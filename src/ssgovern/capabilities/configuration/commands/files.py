@@ -158,9 +158,9 @@ class ConfigFiles:
     async def __aenter__(self) -> Self:
         with ExitStack() as stack:
             stack.enter_context(item_warnings(self._tell))
-            for each in self._files:
-                config = await self._first_write(each)
-                stack.callback(asyncio.create_task(self._follow(each, config)).cancel)
+            for file in self._files:
+                config = await self._first_write(file)
+                stack.callback(asyncio.create_task(self._follow(file, config)).cancel)
             self._stack = stack.pop_all()
         return self
 

@@ -95,7 +95,7 @@ async def _keys_of_nodes(registry: Registry) -> NodeKeys:
 
 def first_key(keys: NodeKeys) -> str:
     """Return the id of the key with which the nodes encrypt. Raises if they differ in it."""
-    first = {node: next(iter(each.held), "") for node, each in keys.items() if each is not None}
+    first = {node: next(iter(key.held), "") for node, key in keys.items() if key is not None}
     if len(set(first.values())) > 1:
         raise click.ClickException(
             f"the nodes' first keys differ ({by_node(first)}), so nothing was re-encrypted. Keep"
@@ -107,13 +107,13 @@ def first_key(keys: NodeKeys) -> str:
 
 def why_needed(keys: NodeKeys, first: str) -> str:
     """Return why keys other than `first` may still be needed; empty if no node needs one."""
-    known = {node: each for node, each in keys.items() if each is not None}
+    known = {node: key for node, key in keys.items() if key is not None}
     if unknown := keys.keys() - known.keys():
         return f"{named(unknown)} cannot be verified: start or upgrade every node"
     if not known:
         return "no node could be verified: see `ss-govern cluster status`"
-    if changed := [node for node, each in known.items() if next(iter(each.held), "") != first]:
+    if changed := [node for node, key in known.items() if next(iter(key.held), "") != first]:
         return f"the first key changed meanwhile on {named(changed)}: make the files equal"
-    if needing := [node for node, each in known.items() if set(each.used) - {first}]:
+    if needing := [node for node, key in known.items() if set(key.used) - {first}]:
         return f"versions on {named(needing)} still need another key: wait for a GOOD cluster"
     return ""

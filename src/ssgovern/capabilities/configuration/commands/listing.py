@@ -42,12 +42,12 @@ async def list_items(target: Target, prefix: str, search: str, all_groups: bool)
     async with connected(target) as registry:
         configuration = registry.configuration
         for group in await configuration.groups() if all_groups else [target.group_name]:
-            listed += [(group, each) for each in await configuration.items(prefix, group=group)]
+            listed += [(group, item) for item in await configuration.items(prefix, group=group)]
             if search:
                 found = await configuration.items(prefix, search=search, left_out=True, group=group)
-                searched += [(group, each) for each in found]
+                searched += [(group, item) for item in found]
         groups = [] if listed or all_groups else await configuration.groups()
-        authors = await shown_authors(registry, (each.version.author for _, each in listed))
+        authors = await shown_authors(registry, (item.version.author for _, item in listed))
     where = f"namespace {target.namespace}" + ("" if all_groups else f", group {target.group_name}")
     if search:
         return _show_search(target, where, listed, searched, all_groups=all_groups)
@@ -57,7 +57,9 @@ async def list_items(target: Target, prefix: str, search: str, all_groups: bool)
         _show_list(listed, authors, all_groups=all_groups)
     elif prefix and (all_groups or target.group_name in groups):
         click.echo(f"No item in {where} has a name that starts with {visible(prefix)}.", err=True)
-    elif others := ", ".join(visible(each) for each in groups if each != target.group_name):
+    elif others := ", ".join(
+        visible(group_name) for group_name in groups if group_name != target.group_name
+    ):
         hint = f"There are items in the groups {others}: pass -g GROUP."
         click.echo(f"Nothing in {where}. {hint}", err=True)
     else:
@@ -67,38 +69,38 @@ async def list_items(target: Target, prefix: str, search: str, all_groups: bool)
 
 
 def _documents(items: _Listed) -> list[dict[str, object]]:
-    return [item_document(each) | {"group": group} for group, each in items]
+    return [item_document(item) | {"group": group} for group, item in items]
 
 
 def _show_list(listed: _Listed, authors: dict[str, str], *, all_groups: bool) -> None:
     rows = [
         (
             group,
-            Cell(each.name, "strong"),
-            f"{each.version.version}" + (f", {each.trial} on trial" if each.trial else ""),
-            f"{each.version.type}, secret" if each.version.secret else each.version.type,
-            bytes_text(each.version.size_bytes),
-            published_at(each.version),
-            authors[each.version.author] or "-",
+            Cell(item.name, "strong"),
+            f"{item.version.version}" + (f", {item.trial} on trial" if item.trial else ""),
+            f"{item.version.type}, secret" if item.version.secret else item.version.type,
+            bytes_text(item.version.size_bytes),
+            published_at(item.version),
+            authors[item.version.author] or "-",
         )
-        for group, each in listed
+        for group, item in listed
     ]
     columns = ("GROUP", "ITEM", "VERSION", "TYPE", "SIZE", "PUBLISHED", "BY")
     first = 0 if all_groups else 1
-    print_table(columns[first:], [each[first:] for each in rows], right=("VERSION", "SIZE"))
+    print_table(columns[first:], [row[first:] for row in rows], right=("VERSION", "SIZE"))
 
 
 def _show_search(
     target: Target, where: str, listed: _Listed, searched: _Listed, *, all_groups: bool
 ) -> int:
     """Print the matches, how many items were searched, and which were not."""
-    matches = [(group, each) for group, each in searched if each.line]
-    left_out = [(group, each.name, "secret") for group, each in listed if each.version.secret]
+    matches = [(group, item) for group, item in searched if item.line]
+    left_out = [(group, item.name, "secret") for group, item in listed if item.version.secret]
     left_out += [
-        (group, each.name, "binary") for group, each in searched if each.left_out == "binary"
+        (group, item.name, "binary") for group, item in searched if item.left_out == "binary"
     ]
     count = len(listed) - len(left_out)
-    left_out += [(group, each.name, "trial") for group, each in listed if each.trial]
+    left_out += [(group, item.name, "trial") for group, item in listed if item.trial]
     if target.json:
         skipped = [{"group": group, "name": name, "reason": why} for group, name, why in left_out]
         print_json({"items": _documents(matches), "searched": count, "left_out": skipped})
@@ -106,8 +108,8 @@ def _show_search(
     if matches:
         first = 0 if all_groups else 1
         rows = [
-            (group, Cell(each.name, "strong"), str(each.line), Cell(each.found))[first:]
-            for group, each in matches
+            (group, Cell(item.name, "strong"), str(item.line), Cell(item.found))[first:]
+            for group, item in matches
         ]
         print_table(("GROUP", "ITEM", "LINE", "FOUND")[first:], rows, right=("LINE",))
     hint = "" if all_groups else " --all-groups searches the whole namespace."

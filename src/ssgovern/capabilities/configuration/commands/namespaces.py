@@ -43,16 +43,18 @@ async def list_namespaces(target: Target) -> None:
     """List the namespaces that hold something or have a name."""
     async with connected(target) as registry:
         names = await namespace_names(registry, fresh=True)
-        ids = {each.id for each in names}
+        ids = {namespace.id for namespace in names}
         for source in (namespaces_of, namespaces_with_items):
             try:
                 ids.update(await source(registry))
             except PermissionDeniedError as error:
                 click.echo(f"warning: the list may be incomplete: {error.message}", err=True)
-    found = [names.of(each) for each in sorted(ids, key=names.label)]
+    found = [names.of(namespace_id) for namespace_id in sorted(ids, key=names.label)]
     if target.json:
         fields = "id", "name", "description", "production"
-        print_json({"namespaces": [dict(zip(fields, each, strict=True)) for each in found]})
+        print_json(
+            {"namespaces": [dict(zip(fields, namespace, strict=True)) for namespace in found]}
+        )
     else:
         rows = [
             (e.id, e.name or "-", "yes" if e.is_production else "-", e.description) for e in found

@@ -55,7 +55,7 @@ def print_dry_run(target: Target, name: str, warnings: Sequence[ChangeWarning]) 
     """Print the result of checking a valid version."""
     print_review(warnings)
     if target.json:
-        print_json({"name": name, "review": [each._asdict() for each in warnings]})
+        print_json({"name": name, "review": [warning._asdict() for warning in warnings]})
     else:
         click.echo(f"would publish {visible(name)}")
 

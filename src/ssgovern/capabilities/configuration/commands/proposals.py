@@ -55,14 +55,14 @@ async def proposals(target: Target, name: str, number: int | None, closed: bool)
         # Scripts read the JSON as the list of pending proposals.
         closed = closed or bool(name and not target.json)
         listed = await items.proposals(group=group, closed=closed)
-        found = [each for each in listed if name in ("", each.name)]
+        found = [proposal for proposal in listed if name in ("", proposal.name)]
         authors = await _authors(registry, found)
         if name and not target.json:
-            for each in found:
-                await _show(target, registry, each, authors)
+            for proposal in found:
+                await _show(target, registry, proposal, authors)
     if target.json:
         print_json({"proposals": [*map(_document, found)]})
-    elif not any(each.state in _PENDING for each in found):
+    elif not any(proposal.state in _PENDING for proposal in found):
         click.echo("No proposals are pending.", err=True)
     if found and not (name or target.json):
         _print_rows(found, authors)
@@ -78,13 +78,13 @@ async def inbox(target: Target) -> int:
     """
     async with connected(target) as registry:
         found = inbox_of(await registry.configuration.all_proposals())
-        sources = with_component(Capability, lambda each: each.to_review)
-        more = [each for _, source in sources for each in await source(registry, target)]
+        sources = with_component(Capability, lambda capability: capability.to_review)
+        more = [proposal for _, source in sources for proposal in await source(registry, target)]
         authors = await _authors(registry, found.to_review + found.own + found.others)
-        authors |= await shown_authors(registry, (each.author for each in more))
+        authors |= await shown_authors(registry, (proposal.author for proposal in more))
     if target.json:
-        lists = {name: [*map(_document, each)] for name, each in found._asdict().items()}
-        print_json(lists | {"also_to_review": [each._asdict() for each in more]})
+        lists = {name: [*map(_document, section)] for name, section in found._asdict().items()}
+        print_json(lists | {"also_to_review": [proposal._asdict() for proposal in more]})
         return EXIT_OK
     if more:
         click.echo("Waiting for your approval:")
@@ -93,22 +93,22 @@ async def inbox(target: Target) -> int:
     elif not found.to_review:
         click.echo("Nothing is waiting for your review.")
     headings = "Waiting for your review:", "Your proposals:", "Other pending proposals:"
-    for heading, each in zip(headings, found, strict=True):
-        if each:
+    for heading, section in zip(headings, found, strict=True):
+        if section:
             click.echo(heading)
-            _print_rows(each, authors, has_place=True)
+            _print_rows(section, authors, has_place=True)
     return EXIT_OK
 
 
 async def _authors(registry: Registry, found: Sequence[ConfigProposal]) -> dict[str, str]:
     return await shown_authors(
-        registry, (e for it in found for e in (it.version.author, it.state_by))
+        registry, (e for proposal in found for e in (proposal.version.author, proposal.state_by))
     )
 
 
 def _document(proposal: ConfigProposal) -> dict[str, object]:
     fields = "base", "namespace", "group", "state", "state_by", "state_at_ms", "state_version"
-    own = {each: getattr(proposal, each) for each in (*fields, "reason")}
+    own = {field: getattr(proposal, field) for field in (*fields, "reason")}
     return document(proposal.name, proposal.version) | own
 
 
@@ -118,15 +118,18 @@ def _print_rows(
     rows = [
         (
             Cell(
-                f"{each.namespace}/{each.group}/{each.name}" if has_place else each.name, "strong"
+                f"{proposal.namespace}/{proposal.group}/{proposal.name}"
+                if has_place
+                else proposal.name,
+                "strong",
             ),
-            str(each.number),
-            published_at(each.version),
-            authors[each.version.author] or "-",
-            describe(each.version),
-            _state(each, authors),
+            str(proposal.number),
+            published_at(proposal.version),
+            authors[proposal.version.author] or "-",
+            describe(proposal.version),
+            _state(proposal, authors),
         )
-        for each in found
+        for proposal in found
     ]
     headings = "ITEM", "PROPOSAL", "PROPOSED", "BY", "COMMENT", "STATE"
     print_table(headings, rows, right=("PROPOSAL",))
@@ -183,8 +186,8 @@ async def _show(
         old, old_compiled = b"" if before.secret else before.content or b"", before.compiled
     sentences = changed_sentences(name, old_compiled, new.compiled, "en")
     for verb, some in zip(("removes", "adds"), sentences, strict=True):
-        for each in some:
-            click.echo(visible(f"  {verb} {each}"))
+        for line in some:
+            click.echo(visible(f"  {verb} {line}"))
     if not note_if_binary(old, content := new.content or b""):
         labels = str(proposal.base), f"proposal {proposal.number}"
         show_difference(old.decode(), content.decode(), name, *labels)

@@ -40,7 +40,7 @@ async def purge(target: Target, name: str, before: int | None) -> int:
             kept = (await configuration.history(name, group=group))[::-1]
         except NotFoundError:
             return print_done(target, f"purged the closed proposals of {visible(name)}")
-    in_clear = [each.version for each in kept if not (each.secret or each.deleted)]
+    in_clear = [version.version for version in kept if not (version.secret or version.deleted)]
     if target.json:
         print_json({"name": name, "purged": count, "oldest": kept[0].version, "in_clear": in_clear})
         return EXIT_OK

@@ -80,12 +80,12 @@ def show_release(target: Target, release: ConfigRelease, *, published: bool) -> 
     if target.json:
         members = [
             {
-                "name": each.item,
-                "version": each.version,
-                "before": each.before or None,
-                "deleted": each.deleted,
+                "name": member.item,
+                "version": member.version,
+                "before": member.before or None,
+                "deleted": member.deleted,
             }
-            for each in release.members
+            for member in release.members
         ]
         print_json({"name": release.name, "items": members})
         return
@@ -94,10 +94,10 @@ def show_release(target: Target, release: ConfigRelease, *, published: bool) -> 
         click.echo(f"published release {visible(release.name)}: {count}")
     rows = [
         (
-            Cell(each.item, "strong"),
-            "deleted" if each.deleted else str(each.version),
-            str(each.before or "-"),
+            Cell(member.item, "strong"),
+            "deleted" if member.deleted else str(member.version),
+            str(member.before or "-"),
         )
-        for each in release.members
+        for member in release.members
     ]
     print_table(("ITEM", "VERSION", "BEFORE"), rows, right=("VERSION", "BEFORE"))

@@ -94,7 +94,7 @@ class Sources:
         """Return the available instances of a service."""
         if name not in self._services:
             raise _MissingError("service", name)
-        return [each for each in self._services[name].instances if each.available]
+        return [instance for instance in self._services[name].instances if instance.available]
 
     def _item(self, kind: str, name: str) -> Any:
         if (kind, name) not in self._items:

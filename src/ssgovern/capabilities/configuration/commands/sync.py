@@ -52,7 +52,7 @@ def is_named(name: str, secrets: Sequence[str]) -> bool | None:
     """
     if name.endswith(SCHEMA) or claim_on(name) is not None:
         return None
-    return any(each == name or fnmatchcase(name, each) for each in secrets) or None
+    return any(secret == name or fnmatchcase(name, secret) for secret in secrets) or None
 
 
 def check_patterns(names: Collection[str], secrets: Sequence[str]) -> None:
@@ -125,8 +125,8 @@ def changes(
     """Yield the changes that lead to the desired state, schemas first."""
     changed = [
         name
-        for name, each in wanted.items()
-        if name not in present or not each.equals(present[name])
+        for name, item in wanted.items()
+        if name not in present or not item.equals(present[name])
     ]
     gone = sorted(present.keys() - wanted.keys()) if prune else []
     if not any(map(claim_on, wanted)):
@@ -134,7 +134,7 @@ def changes(
         # are usually kept in a separate folder and applied with a separate command.
         gone = [name for name in gone if claim_on(name) is None]
     replaced = set(changed)
-    for name in sorted((*changed, *gone), key=lambda each: not each.endswith(SCHEMA)):
+    for name in sorted((*changed, *gone), key=lambda item_name: not item_name.endswith(SCHEMA)):
         force = name.removesuffix(SCHEMA) in replaced and name.endswith(SCHEMA)
         yield PlannedChange(name, wanted.get(name), present.get(name), force)
 
@@ -204,11 +204,17 @@ class ItemSync:
         A hazard that is not accepted ends the command beforehand. With `strict`, any warning does.
         """
         items = await self._configuration.items(group=group)
-        present = {each.name: each.version for each in items}
+        present = {item.name: item.version for item in items}
         found = list(changes(wanted, present, prune=prune))
-        self._looked_at += len(wanted) + sum(each.wanted is None for each in found)
-        names = {each.name for each in found}
-        risky = [it for it in found if self._dry_run or strict or claim_on(it.name)]
+        self._looked_at += len(wanted) + sum(
+            planned_change.wanted is None for planned_change in found
+        )
+        names = {planned_change.name for planned_change in found}
+        risky = [
+            planned_change
+            for planned_change in found
+            if self._dry_run or strict or claim_on(planned_change.name)
+        ]
         risky = [change for change in risky if not change.is_secret]
         asked = await results_of(risky, partial(_to_review, group), "reading")
         warnings = await self._configuration.review_versions(asked)
@@ -229,7 +235,7 @@ class ItemSync:
             published = await self._configuration.release_versions(
                 release, released, group=group, accept=self._accept
             )
-            versions = {each.item: each.version for each in published.members}
+            versions = {member.item: member.version for member in published.members}
             self._warnings += await self._configuration.review_release(published, group=group)
             for change in found:
                 self._count(change, versions[change.name])
@@ -285,18 +291,18 @@ class ItemSync:
             documents = [
                 {
                     "group": group,
-                    "name": each.name,
-                    "action": each.verb,
-                    "proposal": self.proposed.get((group, each.name)),
+                    "name": change.name,
+                    "action": change.verb,
+                    "proposal": self.proposed.get((group, change.name)),
                 }
-                for group, each in self.done
+                for group, change in self.done
             ]
             print_json(
                 {
                     "changes": documents,
                     "applied": not self._dry_run,
                     "unchanged": unchanged,
-                    "review": [each._asdict() for each in self._warnings],
+                    "review": [warning._asdict() for warning in self._warnings],
                     "left_out": [{"name": name, "reason": reason} for name, reason in left_out],
                 }
             )

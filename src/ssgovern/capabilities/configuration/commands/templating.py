@@ -53,7 +53,7 @@ def template_value(tree: Any) -> Any:
         keys = plain(dict.fromkeys(tree))
         return dict(zip(keys, map(template_value, tree.values()), strict=True))
     if isinstance(tree, list):
-        return [template_value(each) for each in tree]
+        return [template_value(child) for child in tree]
     value = plain(tree)
     spelt: _Decimal | _Switch
     if isinstance(tree, Bare) and type(value) is float and _DECIMAL.fullmatch(tree):
@@ -68,9 +68,9 @@ def template_value(tree: Any) -> Any:
 
 def _bools(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: _bools(each) for key, each in value.items()}
+        return {key: _bools(element) for key, element in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_bools(each) for each in value]
+        return [_bools(element) for element in value]
     return bool(value) if isinstance(value, _Switch) else value
 
 

@@ -164,7 +164,7 @@ def show_side_by_side(old: str, new: str, older: str, newer: str) -> None:
             _side(before, before.old if before else 0, width),
             _side(after, after.new if after else 0, width),
         )
-        tones = [_TONES.get(each.sign, "") if each else "" for each in (before, after)]
+        tones = [_TONES.get(line.sign, "") if line else "" for line in (before, after)]
         for left, right in zip_longest(*sides, fillvalue=""):
             left_side = toned(_padded(left, width), tones[0], sys.stdout)
             click.echo((left_side + _GUTTER + toned(right, tones[1], sys.stdout)).rstrip())

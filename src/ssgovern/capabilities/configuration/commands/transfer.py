@@ -102,14 +102,14 @@ async def _groups(target: Target, configuration: Configuration, *, all_groups: b
 
 
 def _show_left_out(notes: Iterable[TransferNote]) -> None:
-    for each in notes:
-        click.echo(f"left out {visible(each.name)}: {each.reason}", err=True)
+    for note in notes:
+        click.echo(f"left out {visible(note.name)}: {note.reason}", err=True)
 
 
 async def _other_groups_hint(target: Target, configuration: Configuration) -> str:
     """Return a sentence about the groups that a command without `--all-groups` has not read."""
     try:
-        others = [each for each in await configuration.groups() if each != target.group_name]
+        others = [group for group in await configuration.groups() if group != target.group_name]
     except PermissionDeniedError:
         # A right on a service's rules allows exporting them, but not listing groups.
         return ""
@@ -127,7 +127,7 @@ async def _make(sync: ItemSync, wanted: Wanted, left_out: Sequence[TransferNote]
                 await sync.make(group, items)
     finally:
         _show_left_out(left_out)
-    return sync.report([(each.name, each.reason) for each in left_out])
+    return sync.report([(note.name, note.reason) for note in left_out])
 
 
 # --- copying ------------------------------------------------------------------------------
@@ -208,7 +208,7 @@ async def copy(
         wanted: Wanted = {}
         left_out: list[TransferNote] = []
         for group in await _groups(target, source, all_groups=all_groups):
-            items = {each.name: each for each in await source.items(group=group)}
+            items = {item.name: item for item in await source.items(group=group)}
             for name in names or items:
                 if name not in items:
                     raise NotFoundError(f"there is no {name}", name=name)
@@ -316,10 +316,12 @@ async def export_items(target: Target, file: Path, prefix: str, all_groups: bool
     async with connected(target) as registry:
         configuration = registry.configuration
         chosen = [
-            (group, each)
+            (group, config_item)
             for group in await _groups(target, configuration, all_groups=all_groups)
-            for each in await configuration.items(prefix, group=group)
-            if choice.accept(group, each.name, secret=each.version.secret, trial=each.trial)
+            for config_item in await configuration.items(prefix, group=group)
+            if choice.accept(
+                group, config_item.name, secret=config_item.version.secret, trial=config_item.trial
+            )
         ]
         hint = "" if all_groups else await _other_groups_hint(target, configuration)
 
@@ -341,7 +343,7 @@ async def export_items(target: Target, file: Path, prefix: str, all_groups: bool
                 "file": str(file),
                 "items": len(chosen),
                 "groups": groups,
-                "secrets_left_out": sum(each.kind == "secret" for each in choice.left_out),
+                "secrets_left_out": sum(note.kind == "secret" for note in choice.left_out),
                 "left_out": [{"name": x.name, "reason": x.reason} for x in choice.left_out],
             }
         )
@@ -441,13 +443,16 @@ async def import_items(
                 opened.seek(0)
             archive = _opened(opened, file.name, options, tenant, target.namespace)
         listing = archive.listing
-        check_patterns([each.name for each in listing.items], secrets)
+        check_patterns([archived.name for archived in listing.items], secrets)
         async with connected(target) as registry:
             configuration = registry.configuration
             plan = _ImportPlan(configuration, archive, secrets, invalid_as_text=invalid_as_text)
             for item in listing.items:
                 await plan.add(target.group or item.group or target.group_name, item)
-            if target.group and len(groups := {each.group for each in listing.items} - {""}) > 1:
+            if (
+                target.group
+                and len(groups := {archived.group for archived in listing.items} - {""}) > 1
+            ):
                 click.echo(
                     f"-g merges the groups {visible(', '.join(sorted(groups)))} into"
                     f" {target.group}: clients that ask for another group will not find the items",
@@ -455,9 +460,11 @@ async def import_items(
                 )
             if isinstance(archive, Repository) and not plan.faults:
                 stored = await configuration.items(group=target.group_name)
-                listing.remarks.extend(archive.differences(each.name for each in stored))
-            for each in listing.remarks:
-                click.echo(f"{visible(each.name)}: {each.reason}", err=True)
+                listing.remarks.extend(
+                    archive.differences(config_item.name for config_item in stored)
+                )
+            for note in listing.remarks:
+                click.echo(f"{visible(note.name)}: {note.reason}", err=True)
             if faults := plan.faults:
                 more = f"\n… and {len(faults) - _FAULTS_SHOWN} more" * (len(faults) > _FAULTS_SHOWN)
                 lines = ["nothing was imported:", *faults[:_FAULTS_SHOWN]]
@@ -590,7 +597,7 @@ class _ImportPlan:
         check_name("item", item.name)
         if group not in self._present:
             listed = await self._configuration.items(group=group)
-            self._present[group] = {each.name: each.version for each in listed}
+            self._present[group] = {config_item.name: config_item.version for config_item in listed}
         present = self._present[group].get(item.name)
         type_ = item.type or (present.type if present else "") or type_of(item.name)
         try:

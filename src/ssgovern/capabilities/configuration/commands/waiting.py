@@ -76,10 +76,10 @@ async def wait_for_approval(
         await asyncio.sleep(min(left_s, _DECISION_PAUSE_S))
     # If the proposal was for a new item and is refused, there is no history.
     with suppress(NotFoundError):
-        for each in await items.history(name, group=group):
-            if each.proposal == proposal:
-                click.echo(f"{subject} was approved, as version {each.version}", err=True)
-                return each
+        for version in await items.history(name, group=group):
+            if version.proposal == proposal:
+                click.echo(f"{subject} was approved, as version {version.version}", err=True)
+                return version
     with suppress(NotFoundError):
         closed = await items.proposal(name, proposal, group=group, masked=True, closed=True)
         why = f"{closed.state} by {closed.state_by}: {closed.reason}".removesuffix(": ")
@@ -124,10 +124,10 @@ async def finish_wait(
 
 def users_of(version: ConfigVersion | None, followers: Iterable[Subscriber]) -> list[Subscriber]:
     """Return the programs that a version is for. Of a trial, only those that report it are."""
-    programs = [each for each in followers if each.client_name != NODE_CLIENT_NAME]
+    programs = [follower for follower in followers if follower.client_name != NODE_CLIENT_NAME]
     if version is None or version.audience is None:
         return programs
-    return [each for each in programs if each.version == version.version]
+    return [subscriber for subscriber in programs if subscriber.version == version.version]
 
 
 def unreached(trial: ConfigVersion) -> str:
@@ -162,7 +162,11 @@ async def wait_for_programs(
         left_s = deadline_s - loop.time()
         found = await items.followers(name, group=group, timeout=max(left_s, ANSWER_S))
         programs = users_of(None, found.subscribers)
-        lacking = tuple(each for each in programs if each.says and each.connected and each.behind_s)
+        lacking = tuple(
+            subscriber
+            for subscriber in programs
+            if subscriber.says and subscriber.connected and subscriber.behind_s
+        )
         delivery = replace(
             delivery,
             complete=not lacking and not found.unanswered,
@@ -181,8 +185,8 @@ async def wait_for_programs(
                 )
             # Only now, because a Spring application's rejection may be that of an earlier version
             # until its refresh has finished.
-            rejected = tuple(each for each in lacking if each.rejection)
-            lacking = tuple(each for each in lacking if not each.rejection)
+            rejected = tuple(subscriber for subscriber in lacking if subscriber.rejection)
+            lacking = tuple(subscriber for subscriber in lacking if not subscriber.rejection)
             return replace(
                 delivery,
                 subscribers=len(users_of(version if delivery.complete else None, programs)),

@@ -49,9 +49,9 @@ async def _inbox(site: Site, call: ConsoleCall) -> Inbox | SsGovernError:
         return UnavailableError(call.renderer.say("approvals_upgrading"))
     if isinstance(found, SsGovernError):
         return found
-    for each in found:
-        each.is_own = is_own(call, each)
-        each.may_approve = stored.allows(APPROVE, key_from_wire(each.item))
+    for proposal in found:
+        proposal.is_own = is_own(call, proposal)
+        proposal.may_approve = stored.allows(APPROVE, key_from_wire(proposal.item))
     return inbox_of(map(proposal_from_wire, found))
 
 
@@ -60,7 +60,9 @@ async def _view(site: Site, call: ConsoleCall) -> View:
     fault = call.renderer.fault(found) if isinstance(found, SsGovernError) else ""
     others, is_reviewer = await _others(site, call), is_granted(call, APPROVE)
     switches = approvals_in(site, await site.namespaces.listed(call))
-    guarded = [name for name, each in switches.items() if each.is_on or each.other_roles]
+    guarded = [
+        name for name, approval in switches.items() if approval.is_on or approval.other_roles
+    ]
     piece = call.renderer.piece
     return View(
         {
@@ -82,7 +84,7 @@ async def _count(site: Site, call: ConsoleCall) -> Response:
 
 async def _others(site: Site, call: ConsoleCall) -> list[SearchHit]:
     sources = site.inbox_sources if is_granted(call, APPROVE) else []
-    return [each for find in sources for each in await find(call)]
+    return [hit for find in sources for hit in await find(call)]
 
 
 async def _refusal_form(call: ConsoleCall) -> Response:
@@ -95,9 +97,9 @@ async def _left_behind(site: Site, call: ConsoleCall) -> dict[str, str]:
     """Name each user's pending proposals, for the dialogs that remove and disable users."""
     survey = await survey_of(site, call)
     by_person: dict[str, list[str]] = {}
-    for each in () if isinstance(survey, SsGovernError) else survey.waiting:
-        name = f"{each.item.namespace}/{title_of(each.item.service)}"
-        by_person.setdefault(person_of(each.version.author), []).append(name)
+    for proposal in () if isinstance(survey, SsGovernError) else survey.waiting:
+        name = f"{proposal.item.namespace}/{title_of(proposal.item.service)}"
+        by_person.setdefault(person_of(proposal.version.author), []).append(name)
     return {
         person: call.renderer.say(
             "proposals_left", n=len(names), names=", ".join(names[:_NAMED_MAX])

@@ -75,7 +75,9 @@ async def _check_hazards(
 ) -> None:
     """Raise before the first change if a node would refuse a later one."""
     asked: dict[str, list[pb.ReviewedItem]] = {}
-    for key, content in ((it.key, it.item.content) for it in changes if claim_on(it.key.service)):
+    for key, content in (
+        (change.key, change.item.content) for change in changes if claim_on(change.key.service)
+    ):
         item = reviewed(key.group, key.service, None if deletes else content)
         asked.setdefault(key.namespace, []).append(item)
     for namespace, items in asked.items():
@@ -106,23 +108,23 @@ class Batches:
                 raise
             # In place of the last preview, whose button must not stay.
             return html(call.renderer.piece("config_alert", call.renderer.fault(error)))
-        keys = {each.key for each in changes}
+        keys = {change.key for change in changes}
         stored = ItemsFor.request(self._site, call.scope)
         shown: list[PreviewedChange] = []
-        for each in () if batch.deletes else changes:
-            fault, compared = each.fault, None
+        for change in () if batch.deletes else changes:
+            fault, compared = change.fault, None
             try:
-                if not keys & {_schema_of(each.key), each.key._replace(service=SCHEMA)}:
-                    await stored.validate(each.key, _version(each.item))
+                if not keys & {_schema_of(change.key), change.key._replace(service=SCHEMA)}:
+                    await stored.validate(change.key, _version(change.item))
             except InvalidArgumentError as error:
                 fault = call.renderer.fault(error)
-            if each.present and not each.is_secret and len(shown) < _COMPARED_MAX:
-                compared = await self._compare(stored, each)
-            shown.append(each._replace(compared=compared, fault=fault))
+            if change.present and not change.is_secret and len(shown) < _COMPARED_MAX:
+                compared = await self._compare(stored, change)
+            shown.append(change._replace(compared=compared, fault=fault))
         shown = shown or changes
-        is_wrong = any(each.fault for each in shown)
+        is_wrong = any(change.fault for change in shown)
         notices = await notices_on(self._site, call, keys) if "ns" in form else []
-        notices += [each.message for each in await replacement_warnings(call, stored, keys)]
+        notices += [warning.message for warning in await replacement_warnings(call, stored, keys)]
         seen = "" if is_wrong else _fingerprint(changes)
         return html(
             call.renderer.piece("config_batch", self._name, shown, batch, seen, notices, skipped)
@@ -133,30 +135,30 @@ class Batches:
         form = await batch_form(call)
         batch = await self._source(call, form)
         changes, _ = _chosen(await self._changes(call, batch), form)
-        if form.get("seen") != _fingerprint(changes) or any(each.fault for each in changes):
+        if form.get("seen") != _fingerprint(changes) or any(change.fault for change in changes):
             raise InvalidArgumentError(call.renderer.say("batch_changed"), field="file")
-        schemas = {_schema_of(each.key) for each in changes}
+        schemas = {_schema_of(change.key) for change in changes}
         stored = ItemsFor.request(self._site, call.scope)
         await _check_hazards(stored, changes, deletes=batch.deletes)
         proposed = 0
-        for done, each in enumerate(changes):
+        for done, change in enumerate(changes):
             version = pb.ConfigVersion(deleted=True)
             if not batch.deletes:
-                version = _version(each.item, batch.comment)
+                version = _version(change.item, batch.comment)
             # A new schema is normally checked against the present version of the item that it
             # describes. Skip that check (`force`) if this batch also replaces the item.
-            force = each.key in schemas
+            force = change.key in schemas
             try:
                 answer = await stored.publish(
-                    each.key, version, if_version=each.present, force=force
+                    change.key, version, if_version=change.present, force=force
                 )
             except SsGovernError as error:
                 if not done:
                     raise
-                reason = f"{each.key.service}: {call.renderer.fault(error)}"
+                reason = f"{change.key.service}: {call.renderer.fault(error)}"
                 told = call.renderer.say("batch_stopped", n=done, reason=reason)
                 return action_response(told, failed=True)
-            forget_item(call, each.key)
+            forget_item(call, change.key)
             forget_survey(call, stored)
             proposed += not answer.version.version
         text_key = "did_config_deletions" if batch.deletes else "did_config_batch"
@@ -176,17 +178,19 @@ class Batches:
         present: dict[tuple[str, str], dict[str, ConfigItem]] = {}
         keys: set[ServiceKey] = set()
         stored = ItemsFor.request(self._site, call.scope)
-        for key, each in sorted(batch.items, key=lambda item: not item[1].name.endswith(SCHEMA)):
+        for key, archived in sorted(
+            batch.items, key=lambda item: not item[1].name.endswith(SCHEMA)
+        ):
             if key in keys:
-                twice = call.renderer.say("batch_twice", name=each.name, group=key.group)
+                twice = call.renderer.say("batch_twice", name=archived.name, group=key.group)
                 raise InvalidArgumentError(twice, field="group")
             keys.add(key)
             for action in (READ, guards.DELETE if batch.deletes else guards.PUBLISH):
                 stored.check(action, key)
             if key[:2] not in present:
                 present[key[:2]] = await readable_items(stored, key.namespace, key.group)
-            existing = present[key[:2]].get(each.name)
-            item = each if existing is None else _completed(each, existing)
+            existing = present[key[:2]].get(archived.name)
+            item = archived if existing is None else _completed(archived, existing)
             item = item._replace(labels=with_app(item.labels, item.app))
             if batch.deletes or existing is None or not _equals(item, existing):
                 found[key] = _shown(call, key, item, existing)
@@ -204,7 +208,7 @@ async def readable_items(stored: ItemsFor, namespace: str, group: str) -> dict[s
     found: dict[str, ConfigItem] = {}
     while True:
         page = await page_of_items(stored, request)
-        found.update((each.name, each) for each in page.items)
+        found.update((item.name, item) for item in page.items)
         if page.next_page_token is None:
             return found
         request.page_token = page.next_page_token
@@ -218,7 +222,7 @@ async def batch_form(call: ConsoleCall) -> Form:
 
 def _chosen(changes: list[PreviewedChange], form: Form) -> tuple[list[PreviewedChange], int]:
     """Return the changes to make, and the number of existing items that the user skips."""
-    chosen = [each for each in changes if not (each.present and "skip" in form)]
+    chosen = [change for change in changes if not (change.present and "skip" in form)]
     return chosen, len(changes) - len(chosen)
 
 
@@ -270,5 +274,5 @@ def _version(item: Unpacked, comment: str = "") -> pb.ConfigVersion:
 
 def _fingerprint(changes: Sequence[PreviewedChange]) -> str:
     """Hash the changes, so that publishing can verify that they match the preview."""
-    values = [(each.key, each.present, each.item) for each in changes]
+    values = [(change.key, change.present, change.item) for change in changes]
     return fingerprint(values)

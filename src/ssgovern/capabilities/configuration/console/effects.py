@@ -47,7 +47,7 @@ def detail_changes(old: Details, new: Details) -> list[DetailChange]:
             for name in sorted({*old.labels, *new.labels})
         ),
     ]
-    return [each for each in changes if each.before != each.after]
+    return [change for change in changes if change.before != change.after]
 
 
 class AudienceSize(NamedTuple):
@@ -70,7 +70,9 @@ def audience_size(
         return AudienceSize(say("reach_all", n=total))
     candidates = total
     if audience.names and total == len(followers.followers):
-        candidates = sum(not _names_of(it).isdisjoint(audience.names) for it in followers.followers)
+        candidates = sum(
+            not _names_of(follower).isdisjoint(audience.names) for follower in followers.followers
+        )
         if not candidates:
             return AudienceSize(say("reach_unnamed", total=total), is_doubtful=True)
     expected = candidates * (audience.percent or 100) / 100

@@ -146,7 +146,7 @@ async def _publish(site: Site, call: ConsoleCall) -> Response:
 async def _promotion(site: Site, call: ConsoleCall, form: Mapping[str, list[str]]) -> _Promotion:
     stored, keys = ItemsFor.request(site, call.scope), form.get("key", [])
     origin, key = (
-        valid_key(*(form.get(each, [""])[0] for each in names))
+        valid_key(*(form.get(name, [""])[0] for name in names))
         for names in (("ns", "group", "item"), ("to", "group", "to_item"))
     )
     stored.check(guards.PUBLISH, key)

@@ -80,8 +80,8 @@ def of_items(call: ConsoleCall) -> dict[str, object]:
     """Return the extra template values of the list page."""
     filters = listing_of(call)
     may_read, may_publish = (
-        is_granted(call, each) and (not filters.ns or has_right_in(call.who, filters.ns, each))
-        for each in (READ, PUBLISH)
+        is_granted(call, right) and (not filters.ns or has_right_in(call.who, filters.ns, right))
+        for right in (READ, PUBLISH)
     )
     return {"filters": filters, "may_export": may_read, "may_publish": may_publish}
 
@@ -125,19 +125,19 @@ async def items(site: Site, call: ConsoleCall) -> View:
         filters,
         found,
         fault,
-        sorted(elsewhere, key=lambda each: (each[0][0] != filters.ns, -each[1]))[:_PLACES_SHOWN],
+        sorted(elsewhere, key=lambda entry: (entry[0][0] != filters.ns, -entry[1]))[:_PLACES_SHOWN],
         matches if isinstance(matches, Found) else None,
     )
-    rows = ((key_from_wire(each.item), each) for each in found.items)
+    rows = ((key_from_wire(item.item), item) for item in found.items)
     add_list(
         view,
         "config",
         (
             (
                 dom_id("c", *key),
-                renderer.piece("config_row", key, each, filters, stored.allows(PUBLISH, key)),
+                renderer.piece("config_row", key, item, filters, stored.allows(PUBLISH, key)),
             )
-            for key, each in rows
+            for key, item in rows
         ),
     )
     return view
@@ -152,7 +152,7 @@ async def matching(site: Site, call: ConsoleCall) -> Response:
         raise found
     if found.end is not None:
         raise LimitExceededError(call.renderer.say("tick_too_many", n=most), limit=most)
-    return JSONResponse(["/".join(map(part, key_from_wire(each.item))) for each in found.items])
+    return JSONResponse(["/".join(map(part, key_from_wire(item.item))) for item in found.items])
 
 
 def _request(filters: Listing) -> pb.FindConfigRequest:

@@ -58,7 +58,7 @@ async def _listing(site: Site, call: ConsoleCall) -> View:
     if is_granted(call, "read"):
         reach = None if site.access is None else site.access.reach(call.who, "read")
         summary = site.summary.within(reach)
-        services = {each: len(summary.of_namespace(each)) for each in items}
+        services = {item: len(summary.of_namespace(item)) for item in items}
     is_admin = site.access is None or site.access.is_admin(call.who)
     approvals = approvals_in(site, items)
     piece = call.renderer.piece("config_namespaces", items, services, approvals, is_admin)
@@ -68,15 +68,15 @@ async def _listing(site: Site, call: ConsoleCall) -> View:
 def approvals_in(site: Site, namespaces: Iterable[str]) -> dict[str, Approval]:
     """Return the switch of each namespace, without its reviewers."""
     roles = _access_of(site, with_users=False)
-    return {each: approval_of(roles, each) for each in namespaces}
+    return {namespace: approval_of(roles, namespace) for namespace in namespaces}
 
 
 def _access_of(site: Site, *, with_users: bool) -> access_pb2.AccessChanged:
     """Return this node's roles that grant approval, and if asked its users."""
     state = EMPTY_ACCESS if site.access is None else site.access.state
-    roles = (e for e in state.roles.values() if any(APPROVE in it.actions for it in e.grants))
+    roles = (e for e in state.roles.values() if any(APPROVE in grant.actions for grant in e.grants))
     users = state.users if with_users else {}
-    return state_to_show(AccessState(users, roles={each.name: each for each in roles}))
+    return state_to_show(AccessState(users, roles={role.name: role for role in roles}))
 
 
 async def _form(site: Site, call: ConsoleCall) -> Response:
@@ -99,7 +99,7 @@ async def _store(site: Site, call: ConsoleCall) -> Response:
     guards.NAME_NAMESPACE.check(site.actor(call))
     lists = await form_of(call, 10 + limits.ACCESS_USERS_MAX)
     form = {name: values[0].strip() for name, values in lists.items()}
-    id_, name, description = (form.get(each, "") for each in ("id", "name", "description"))
+    id_, name, description = (form.get(field, "") for field in ("id", "name", "description"))
     wanted = NamedNamespace(id_, name, description, "production" in form)
     stored = ItemsFor.request(site, call.scope)
     names = await stored.namespaces.read(site.backend.cluster_client)
@@ -111,7 +111,7 @@ async def _store(site: Site, call: ConsoleCall) -> Response:
         raise InvalidArgumentError(problem, field="confirm_off")
     await store_namespace(stored.configuration, names, wanted)
     told = call.renderer.say("did_namespace", name=wanted.name or wanted.id)
-    if twins := [each for each in names.ids_named(name) if each != id_]:
+    if twins := [other_id for other_id in names.ids_named(name) if other_id != id_]:
         told = call.renderer.say("namespace_twin", told=told, id=twins[0])
     if "approval" not in form and "had_approval" not in form:
         return action_response(told, warns=bool(twins))

@@ -18,7 +18,9 @@ async def waiting(site: Site, call: ConsoleCall) -> OverviewPart:
     if isinstance(survey, SsGovernError):
         why = call.renderer.fault(survey)
         return OverviewPart(notes=[say("why_unchecked", what=say("config"), why=why)])
-    keys = dict.fromkeys(key_from_wire(each.item) for each in survey.waiting if is_open(each))
+    keys = dict.fromkeys(
+        key_from_wire(proposal.item) for proposal in survey.waiting if is_open(proposal)
+    )
     found = [
         (say("why_proposal", name=title_of(key.service), namespace=key.namespace), config_url(key))
         for key in keys

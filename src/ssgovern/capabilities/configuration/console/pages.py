@@ -193,7 +193,7 @@ class ConfigPages:
             return view
         versions = found.versions
         number, against = (_number(call.query.get(name, "")) for name in ("version", "against"))
-        by_number = {each.version: each for each in versions}
+        by_number = {version.version: version for version in versions}
         shown = by_number.get(number) or by_number.get(found.present) or versions[0]
         view.pieces["config-facts"] = renderer.piece(
             "config_facts", key, shown, found, may_publish, is_granted(call, PUBLISH)
@@ -244,7 +244,7 @@ class ConfigPages:
         """Return `(diff, "")` for two versions, or `(None, reason)` if no diff can be shown."""
         # The newest version stands for those beyond this page, whose diff may be in the cache.
         compared_numbers = old, new, found.versions[0].version
-        if any(each.secret for each in found.versions if each.version in compared_numbers):
+        if any(version.secret for version in found.versions if version.version in compared_numbers):
             return None, call.renderer.say("secret_compared")
         if old < found.oldest:
             # The cache may still hold a diff with a version that was purged since.
@@ -263,7 +263,9 @@ class ConfigPages:
 
     async def form(self, call: ConsoleCall) -> Response:
         """Return the form that edits or creates an item."""
-        ns, group, name = (call.query.get(each, "").strip() for each in ("ns", "group", "item"))
+        ns, group, name = (
+            call.query.get(parameter, "").strip() for parameter in ("ns", "group", "item")
+        )
         ns = await self._site.namespaces.typed(call, ns) or DEFAULT_NAMESPACE
         key = valid_key(ns, group or DEFAULT_GROUP, name)
         if (
@@ -313,7 +315,7 @@ class ConfigPages:
     async def _editable_proposal(self, call: ConsoleCall, key: ServiceKey) -> int:
         """Return the number of the user's proposal if the form can hold all of it; otherwise 0."""
         own = await own_proposals(call, self._stored(call), [key])
-        return next((each.version.proposal for each in own if is_editable(each)), 0)
+        return next((proposal.version.proposal for proposal in own if is_editable(proposal)), 0)
 
     async def review(self, call: ConsoleCall) -> Response:
         """Return the diff for a submitted form, with the publish button, or `only` its fault."""
@@ -381,7 +383,7 @@ class ConfigPages:
             if not _keeps_content(form):
                 await self._stored(call).validate(key, wanted, secret=_secret_of(form))
         except (InvalidArgumentError, LimitExceededError) as error:
-            place = (error.fields.get(each, 0) for each in ("line", "column"))
+            place = (error.fields.get(field, 0) for field in ("line", "column"))
             return renderer.piece("config_alert", renderer.fault(error), *place)
         return ""
 
@@ -595,7 +597,7 @@ def _version_of(form: Mapping[str, Sequence[str]]) -> pb.ConfigVersion:
 def _audience_of(renderer: Renderer, form: Mapping[str, Sequence[str]]) -> pb.ConfigAudience:
     """Return the trial audience that a form selects."""
     names, zones = (
-        [each.strip() for each in _COMMA.split(_field(form, name)) if each.strip()]
+        [part.strip() for part in _COMMA.split(_field(form, name)) if part.strip()]
         for name in ("names", "zones")
     )
     return pb.ConfigAudience(names=names, zones=zones, percent=_share_of(renderer, form))

@@ -58,15 +58,17 @@ async def previews(
     The former are the pending ones, the `chosen` one, and the user's last if that was refused.
     """
     found = (await queries.proposals())[::-1]
-    last = next((each for each in found if is_own(call, each)), None)
+    last = next((proposal for proposal in found if is_own(call, proposal)), None)
 
     def is_shown(each: pb.ConfigProposal) -> bool:
         state = each.status.state
         is_wanted = each.version.proposal == chosen or (each is last and state == Status.REFUSED)
         return state in (Status.OPEN, Status.OUTDATED) or (is_wanted and state != Status.APPROVED)
 
-    shown = [await _preview(call, queries, each, compare) for each in found if is_shown(each)]
-    return shown, [each for each in found if each.status.state > Status.OUTDATED]
+    shown = [
+        await _preview(call, queries, proposal, compare) for proposal in found if is_shown(proposal)
+    ]
+    return shown, [proposal for proposal in found if proposal.status.state > Status.OUTDATED]
 
 
 async def decide(
@@ -94,10 +96,10 @@ async def own_proposals(
     if call.who is None:
         return []
     return [
-        each
+        proposal
         for namespace, group in sorted({key[:2] for key in keys})
-        for each in await waiting_in(call, stored.unrestricted(), namespace, group)
-        if ServiceKey(namespace, group, each.item.service) in keys and is_own(call, each)
+        for proposal in await waiting_in(call, stored.unrestricted(), namespace, group)
+        if ServiceKey(namespace, group, proposal.item.service) in keys and is_own(call, proposal)
     ]
 
 
@@ -112,12 +114,14 @@ async def replacement_warnings(
         ChangeWarning(
             "proposal-replaced",
             call.renderer.say(
-                "proposal_replaced", n=each.version.proposal, name=title_of(each.item.service)
+                "proposal_replaced",
+                n=proposal.version.proposal,
+                name=title_of(proposal.item.service),
             ),
-            each.item.service,
+            proposal.item.service,
         )
-        for each in await own_proposals(call, stored, keys)
-        if each.version.proposal != continued
+        for proposal in await own_proposals(call, stored, keys)
+        if proposal.version.proposal != continued
     ]
 
 

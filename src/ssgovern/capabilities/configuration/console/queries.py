@@ -118,8 +118,8 @@ class ItemQueries:
         """Return the difference of two versions, which `shown` computes from their contents."""
 
         async def ask() -> T:
-            versions = [await self._shared.version(self.key, each) for each in (old, new)]
-            return await shown(*(each.content for each in versions))
+            versions = [await self._shared.version(self.key, number) for number in (old, new)]
+            return await shown(*(version.content for version in versions))
 
         return await self._fetch(("config-difference", self.key, old, new), ask, lasts=True)
 

@@ -74,9 +74,9 @@ async def _survey(stored: ItemsFor, request: pb.CountConfigRequest) -> Survey:
         request.counted = mask_to_wire(counted)
         for page in await stored.pages("count", request, pb.CountConfigResponse):
             counted |= int.from_bytes(page.counted, "little")
-            counts.update({(each.namespace, each.group): each.items for each in page.groups})
+            counts.update({(group.namespace, group.group): group.items for group in page.groups})
             waiting += page.proposals
-    waiting.sort(key=lambda each: (key_from_wire(each.item), each.version.proposal))
+    waiting.sort(key=lambda proposal: (key_from_wire(proposal.item), proposal.version.proposal))
     return Survey(dict(sorted(counts.items())), waiting)
 
 
@@ -95,7 +95,7 @@ async def notices_on(site: Site, call: ConsoleCall, keys: Collection[ServiceKey]
     known, say = await site.namespaces.listed(call), call.renderer.say
     notices = [
         say("config_new_namespace", ns=namespace)
-        + "".join(say("config_meant", ns=each) for each in get_close_matches(namespace, known, 1))
+        + "".join(say("config_meant", ns=match) for match in get_close_matches(namespace, known, 1))
         for namespace in sorted({key.namespace for key in keys}.difference(known))
     ]
     if any(key.namespace == PUBLIC for key in keys):
@@ -128,7 +128,7 @@ async def search_hits(site: Site, call: ConsoleCall, text: str) -> list[SearchHi
     found = await find(call, ItemsFor.request(site, call.scope), request)
     if isinstance(found, SsGovernError):
         raise found
-    keys = (key_from_wire(each.item) for each in found.items if not claim_on(each.item.service))
+    keys = (key_from_wire(item.item) for item in found.items if not claim_on(item.item.service))
     return [SearchHit(key.service, config_url(key), place_of(key)) for key in keys]
 
 
@@ -140,10 +140,14 @@ async def _find(stored: ItemsFor, request: pb.FindConfigRequest) -> Found:
         # One more than fits shows whether a next page exists.
         request.page_size = size + 1 - len(items)
         pages = await stored.pages("find", request, pb.FindConfigResponse)
-        ends = [key_from_wire(each.looked_at) for each in pages if each.HasField("looked_at")]
+        ends = [
+            key_from_wire(response.looked_at)
+            for response in pages
+            if response.HasField("looked_at")
+        ]
         end = min(ends, default=None)
-        items += _up_to(end, [each for page in pages for each in page.items])
-        left_out += [each for page in pages for each in _up_to(end, page.left_out)]
+        items += _up_to(end, [item for page in pages for item in page.items])
+        left_out += [item for page in pages for item in _up_to(end, page.left_out)]
         if len(items) > size:
             end = key_from_wire(items[size - 1].item)
         if end is None or len(items) > size:
@@ -153,8 +157,8 @@ async def _find(stored: ItemsFor, request: pb.FindConfigRequest) -> Found:
 
 
 def _up_to(end: ServiceKey | None, lines: Sequence[pb.ConfigItem]) -> list[pb.ConfigItem]:
-    kept = (each for each in lines if end is None or key_from_wire(each.item) <= end)
-    return sorted(kept, key=lambda each: key_from_wire(each.item))
+    kept = (item for item in lines if end is None or key_from_wire(item.item) <= end)
+    return sorted(kept, key=lambda item: key_from_wire(item.item))
 
 
 async def list_by_prefix(
@@ -165,9 +169,9 @@ async def list_by_prefix(
     async def ask() -> Found:
         pages = await stored.unrestricted().pages("list", request, pb.ListConfigResponse)
         items, end = merge_pages(
-            (each for page in pages for each in page.items),
+            (item for page in pages for item in page.items),
             (page.next_page_token for page in pages if page.next_page_token),
-            lambda each: each.item.service,
+            lambda item: item.item.service,
             request.page_size,
         )
         return Found(items, [], ServiceKey(request.namespace, request.group, end) if end else None)

@@ -40,7 +40,7 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
         "proposal_of": proposal_from_wire,
         "has_editor": "ace.js" in renderer.assets,
         "editor_words": {
-            each: renderer.say(each, time="{time}", size="{size}") for each in SCRIPT_TEXTS
+            key: renderer.say(key, time="{time}", size="{size}") for key in SCRIPT_TEXTS
         },
     }
 

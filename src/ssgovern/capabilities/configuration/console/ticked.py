@@ -23,14 +23,14 @@ async def read_ticked(
 
     Secret versions have no content.
     """
-    paths = [each.split("/") for each in sorted(set(form.get("ticked", "").split()))]
-    if not paths or any(len(each) != len(ServiceKey._fields) for each in paths):
+    paths = [part.split("/") for part in sorted(set(form.get("ticked", "").split()))]
+    if not paths or any(len(path) != len(ServiceKey._fields) for path in paths):
         raise InvalidArgumentError(call.renderer.say("ticked_none"), field="ticked")
     versions: Versions = {}
     on_trial: list[ServiceKey] = []
     gone: list[TransferNote] = []
     size_bytes, most = 0, limits.CONFIG_CONSOLE_ZIP_FILES_MAX
-    for key in (valid_key(*map(unquote, each)) for each in paths):
+    for key in (valid_key(*map(unquote, path)) for path in paths):
         if len(paths) > most or size_bytes > limits.CONFIG_CONSOLE_ZIP_BYTES_MAX:
             raise LimitExceededError(call.renderer.say("ticked_too_many", n=most), limit=most)
         try:

@@ -96,7 +96,7 @@ class Transfers:
             "group": call.query.get("group", "").strip(ALL) or DEFAULT_GROUP,
             "all_groups": group is None,
             "items": len(chosen),
-            "groups": len({each for each, _ in chosen}),
+            "groups": len({name for name, _ in chosen}),
             "left_out": left_out,
             "too_long": _is_too_long(chosen),
             "namespaces": await self._site.namespaces.listed(call, "config"),
@@ -123,9 +123,9 @@ class Transfers:
             raise InvalidArgumentError(reason, field="ticked")
         choice = ExportChoice()
         chosen = {
-            key: each
-            for key, each in versions.items()
-            if choice.accept(key.group, key.service, secret=each.secret, trial=key in on_trial)
+            key: version
+            for key, version in versions.items()
+            if choice.accept(key.group, key.service, secret=version.secret, trial=key in on_trial)
         }
         if "download" in form:
             return _zip_of(chosen)
@@ -139,9 +139,9 @@ class Transfers:
     ) -> tuple[list[_Listed], list[TransferNote]]:
         choice = ExportChoice()
         chosen = [
-            (of, each)
-            for of, each in await self._listed(call, namespace, group)
-            if choice.accept(of, each.name, secret=each.secret, trial=each.trial or 0)
+            (of, item)
+            for of, item in await self._listed(call, namespace, group)
+            if choice.accept(of, item.name, secret=item.secret, trial=item.trial or 0)
         ]
         return chosen, choice.left_out
 
@@ -213,17 +213,17 @@ class Transfers:
             raise InvalidArgumentError(say("copy_keeps_groups"), field="group")
         place = namespace if all_groups else f"{namespace}/{group}"
         items = await self._listed(call, namespace, None if all_groups else group)
-        chosen = [(of, each) for of, each in items if name in ("", each.name)]
+        chosen = [(of, item) for of, item in items if name in ("", item.name)]
         if not chosen:
             raise NotFoundError(say("copy_nothing", place=f"{place}/{name}"))
-        plain = [(of, each) for of, each in chosen if not each.secret]
+        plain = [(of, item) for of, item in chosen if not item.secret]
         limit = limits.CONFIG_CONSOLE_ZIP_FILES_MAX
         if len(plain) > limit or _is_too_long(plain):
             raise LimitExceededError(say("copy_too_long"), limit=limit)
         left_out = [
-            TransferNote(f"{of}/{each.name}", "secret" if each.secret else "trial")
-            for of, each in chosen
-            if each.secret or each.trial
+            TransferNote(f"{of}/{item.name}", "secret" if item.secret else "trial")
+            for of, item in chosen
+            if item.secret or item.trial
         ]
         return await self._read(call, namespace, plain), left_out, place
 
@@ -235,17 +235,17 @@ class Transfers:
         versions, _, left_out = await read_ticked(call, self._stored(call), form)
         items: list[tuple[ServiceKey, Unpacked]] = []
         room_bytes = limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
-        for key, each in versions.items():
-            if not (count := each.content.count(old)):
-                kind = "not_replaced" if each.secret else "no_match"
+        for key, version in versions.items():
+            if not (count := version.content.count(old)):
+                kind = "not_replaced" if version.secret else "no_match"
                 left_out.append(TransferNote("/".join(key), kind))
                 continue
-            room_bytes -= len(each.content) + count * (len(new) - len(old))
+            room_bytes -= len(version.content) + count * (len(new) - len(old))
             if room_bytes < 0:
                 most = limits.CONFIG_CONSOLE_ZIP_FILES_MAX
                 raise LimitExceededError(say("ticked_too_many", n=most), limit=most)
             items.append(
-                (key, _unpacked(key, each)._replace(content=each.content.replace(old, new)))
+                (key, _unpacked(key, version)._replace(content=version.content.replace(old, new)))
             )
         return Batch(
             items, form.get("comment", "").strip() or GeneratedComment.REPLACED(), left_out
@@ -253,7 +253,7 @@ class Transfers:
 
     async def _deleted(self, call: ConsoleCall, form: Form) -> Batch:
         versions, _, gone = await read_ticked(call, self._stored(call), form)
-        items = [(key, _unpacked(key, each)) for key, each in versions.items()]
+        items = [(key, _unpacked(key, version)) for key, version in versions.items()]
         return Batch(items, "", gone, deletes=True)
 
     # --- reading ---------------------------------------------------------------------------
@@ -265,13 +265,13 @@ class Transfers:
             await (await stored.configuration(namespace)).groups() if group is None else [group]
         )
         return [
-            (of, each)
+            (of, item)
             for of in groups
-            for each in (await readable_items(stored, namespace, of)).values()
+            for item in (await readable_items(stored, namespace, of)).values()
         ]
 
     async def _read(self, call: ConsoleCall, namespace: str, items: Iterable[_Listed]) -> Versions:
-        numbers = {ServiceKey(namespace, of, each.name): each.version for of, each in items}
+        numbers = {ServiceKey(namespace, of, item.name): item.version for of, item in items}
         return {key: await self._stored(call).version(key, n) for key, n in numbers.items()}
 
     def _stored(self, call: ConsoleCall) -> ItemsFor:
@@ -310,17 +310,17 @@ def _unpacked(key: ServiceKey, version: pb.ConfigVersion) -> Unpacked:
 
 def _without_secrets(versions: Versions, left_out: list[TransferNote]) -> Versions:
     left_out += [TransferNote("/".join(key), "secret") for key in versions if versions[key].secret]
-    return {key: each for key, each in versions.items() if not each.secret}
+    return {key: version for key, version in versions.items() if not version.secret}
 
 
 def _zip_of(versions: Versions) -> Response:
     file = io.BytesIO()
     with write_archive(file) as add:
-        for key, each in versions.items():
-            add(key.group, key.service, version_from_wire(each))
+        for key, version in versions.items():
+            add(key.group, key.service, version_from_wire(version))
     headers = {"content-disposition": 'attachment; filename="ss-govern-config.zip"'}
     return Response(file.getvalue(), media_type="application/zip", headers=headers)
 
 
 def _is_too_long(items: Iterable[_Listed]) -> bool:
-    return sum(each.size_bytes for _, each in items) > limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
+    return sum(item.size_bytes for _, item in items) > limits.CONFIG_CONSOLE_ZIP_BYTES_MAX

@@ -82,12 +82,12 @@ def apollo_content(text: str, type_: str) -> bytes:
                 "Apollo's list of keys is damaged: export it again"
             ) from error
         return text.encode()
-    if not isinstance(lines, list) or not all(isinstance(each, dict) for each in lines):
+    if not isinstance(lines, list) or not all(isinstance(line, dict) for line in lines):
         return text.encode()
     if type_ == "properties":
-        lines.sort(key=lambda each: at if isinstance(at := each.get("lineNum"), int) else 0)
+        lines.sort(key=lambda line: at if isinstance(at := line.get("lineNum"), int) else 0)
         text = "".join(map(_property, lines))
-    elif [each.get("key") for each in lines] == ["content"]:
+    elif [line.get("key") for line in lines] == ["content"]:
         text = str(lines[0].get("value") or "")
     try:
         return text.encode()

@@ -36,7 +36,7 @@ def changes_between(before: pb.ConfigVersion | None, after: pb.ConfigVersion) ->
         if old.checksum != after.checksum:
             found.append(("content", _masked(old), _masked(after)))
     elif max(old.size_bytes, after.size_bytes) > limits.CONFIG_AUDITED_BYTES_MAX or any(
-        is_binary(each.content) for each in (old, after)
+        is_binary(version.content) for version in (old, after)
     ):
         if old.checksum != after.checksum:
             found.append(("bytes", str(old.size_bytes), str(after.size_bytes)))

@@ -90,7 +90,7 @@ def side_by_side(lines: Iterable[DiffLine]) -> list[DiffRow]:
     for is_change, group in groupby(lines, lambda line: line.sign in "+-"):
         run = list(group)
         if is_change:
-            removed, added = ([each for each in run if each.sign == sign] for sign in "-+")
+            removed, added = ([line for line in run if line.sign == sign] for sign in "-+")
             rows += zip_longest(removed, added)
         else:
             rows += zip(run, run, strict=True)
@@ -118,16 +118,18 @@ def previewed_difference(before: str | bytes, after: str | bytes) -> Diff:
 def _shown(
     before: str | bytes, after: str | bytes, shown: Callable[[Sequence[str]], list[str]]
 ) -> Diff:
-    if any(isinstance(each, bytes) and is_binary(each) for each in (before, after)):
+    if any(isinstance(content, bytes) and is_binary(content) for content in (before, after)):
         return Diff([], 0, is_binary=before != after)
-    old, new = (each.decode() if isinstance(each, bytes) else each for each in (before, after))
+    old, new = (
+        content.decode() if isinstance(content, bytes) else content for content in (before, after)
+    )
     all_rows, rows, marks_left = side_by_side(difference(old, new)), [], _MARKED_ROWS_MAX
     # Lines are numbered from 1.
     old_lines, new_lines = (["", *shown(text.splitlines())] for text in (old, new))
     for row in all_rows[:_ROWS_MAX]:
         left = row[0] and row[0]._replace(text=old_lines[row[0].old])
         right = row[1] and row[1]._replace(text=new_lines[row[1].new])
-        is_long = any(each and len(each.text) > _MARKED_CHARS_MIN for each in row)
+        is_long = any(line and len(line.text) > _MARKED_CHARS_MIN for line in row)
         if left and right and left.sign == "-" and is_long and marks_left:
             parts, marks_left = marked(left.text, right.text), marks_left - 1
             left, right = left._replace(parts=parts[0]), right._replace(parts=parts[1])

@@ -47,18 +47,18 @@ class Dump:
     def __init__(self, file: IO[bytes], encoding: str, tenant: str) -> None:
         """`tenant` is the id of that namespace; it may be empty if the dump has only one."""
         script, self.form = read_saved(_read(file), encoding)
-        rows = list(rows_in(script, {name: each.split() for name, each in _COLUMNS.items()}))
+        rows = list(rows_in(script, {name: columns.split() for name, columns in _COLUMNS.items()}))
         names = {_tenant(e): e.text("tenant_name") for e in rows if e.table == _NAMESPACES}
-        rows = [each for each in rows if each.table != _NAMESPACES]
+        rows = [sql_row for sql_row in rows if sql_row.table != _NAMESPACES]
         self.tenant = _chosen(
             sorted({_tenant(e) for e in rows if e.table == _ITEMS}), names, tenant
         )
         self.listing = ArchiveListing()
         self._contents: dict[str, bytes] = {}
         tags = defaultdict[tuple[str, str], list[str]](list)
-        for row in (each for each in rows if each.table == _TAGS):
+        for row in (sql_row for sql_row in rows if sql_row.table == _TAGS):
             tags[_tenant(row), _path(row)].append(row.text("tag_name"))
-        for row in (each for each in rows if each.table != _TAGS):
+        for row in (sql_row for sql_row in rows if sql_row.table != _TAGS):
             if _tenant(row) != self.tenant:
                 self.listing.leave_out(_tenant(row), "tenant")
             elif row.table != _ITEMS:

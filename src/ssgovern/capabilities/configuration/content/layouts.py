@@ -90,10 +90,10 @@ def top_folder(paths: Collection[str]) -> str:
     """
     if marked := {path[: path.rfind("/") + 1] for path in paths if is_metadata(path)}:
         tops: list[str] = []
-        for each in sorted(marked):
+        for path in sorted(marked):
             # A metadata file below another one is an item.
-            if not tops or not each.startswith(tops[-1]):
-                tops.append(each)
+            if not tops or not path.startswith(tops[-1]):
+                tops.append(path)
         if len(tops) > 1:
             raise InvalidArgumentError(
                 f"the archive holds several exports, in {', '.join(tops[:10])}: choose one with"
@@ -142,7 +142,7 @@ def list_nacos(
 def move_for_nacos(found: ArchiveListing) -> None:
     """Move the items of Nacos's default group to ours. Raises if two items would become one."""
     theirs, ours = (
-        {each.name for each in found.items if each.group == group}
+        {item.name for item in found.items if item.group == group}
         for group in (NACOS_GROUP, DEFAULT_GROUP)
     )
     if both := sorted(theirs & ours):
@@ -158,8 +158,8 @@ def move_for_nacos(found: ArchiveListing) -> None:
     if theirs and ours:
         found.remarks.append(TransferNote(DEFAULT_GROUP, "nacos_merged"))
     found.items = [
-        each._replace(group=DEFAULT_GROUP) if each.group == NACOS_GROUP else each
-        for each in found.items
+        item._replace(group=DEFAULT_GROUP) if item.group == NACOS_GROUP else item
+        for item in found.items
     ]
 
 
@@ -175,14 +175,14 @@ def _listed(text: str) -> dict[str, dict[str, str]]:
     except InvalidArgumentError as error:
         raise InvalidArgumentError(f"{METADATA}: {error.message}", field="content") from error
     lines = found.get("metadata") if isinstance(found, dict) else None
-    entries = [_fields_of(each) for each in lines] if isinstance(lines, list) else [{}]
-    if not all({"group", "dataId"} <= each.keys() for each in entries):
+    entries = [_fields_of(line) for line in lines] if isinstance(lines, list) else [{}]
+    if not all({"group", "dataId"} <= entry.keys() for entry in entries):
         raise InvalidArgumentError(
             f"{METADATA} has no list `metadata` of entries with `group` and `dataId`: repair or"
             " remove it",
             field="content",
         )
-    return {_comparable(f"{each['group']}/{each['dataId']}"): each for each in entries}
+    return {_comparable(f"{entry['group']}/{entry['dataId']}"): entry for entry in entries}
 
 
 def _untagged(tree: Any) -> Any:
@@ -205,7 +205,9 @@ def described(path: str, about: Mapping[str, str]) -> Packed:
     type_ = about.get("type", "").lower().replace("html", "text").replace("yml", "yaml")
     # Nodes reject tabs and other unprintable characters, which Nacos accepts.
     text = about.get("desc", "").replace("\r\n", "\n")
-    description = "".join(each if each.isprintable() or each == "\n" else " " for each in text)
+    description = "".join(
+        character if character.isprintable() or character == "\n" else " " for character in text
+    )
     return Packed(
         path,
         about["group"],
@@ -236,7 +238,7 @@ def metadata_of(group: str, name: str, version: ConfigVersion) -> dict[str, str]
     """Return an item's entry for the metadata file. Nacos reads only strings there."""
     about = {
         "appName": "",
-        "configTags": ",".join(f"{each}={value}" for each, value in version.labels.items()),
+        "configTags": ",".join(f"{label}={value}" for label, value in version.labels.items()),
         "dataId": name,
         "desc": version.description,
         "group": group,

@@ -34,7 +34,7 @@ class _Edit(NamedTuple):
 
 def merge(base: str, mine: str, theirs: str) -> Merged:
     """Apply to `base` the changes of both other texts."""
-    old, own, other = (each.replace("\r\n", "\n").split("\n") for each in (base, mine, theirs))
+    old, own, other = (text.replace("\r\n", "\n").split("\n") for text in (base, mine, theirs))
     groups: list[list[_Edit]] = []
     end = 0
     for edit in sorted([*_edits(old, own, is_mine=True), *_edits(old, other, is_mine=False)]):
@@ -46,10 +46,10 @@ def merge(base: str, mine: str, theirs: str) -> Merged:
     lines: list[str] = []
     at = conflicts = 0
     for group in groups:
-        start, end = group[0].start, max(each.end for each in group)
+        start, end = group[0].start, max(member.end for member in group)
         lines += old[at:start]
         a, b = (
-            _applied(old, start, end, [each for each in group if each.is_mine == is_mine])
+            _applied(old, start, end, [member for member in group if member.is_mine == is_mine])
             for is_mine in (True, False)
         )
         if len(group) == 1 or a == b:

@@ -42,12 +42,14 @@ class Repository:
         """`search_paths` is Config Server's setting of that name, with commas."""
         self._top, self._encoding = top, encoding
         self.listing = ArchiveListing()
-        patterns = (Path(each.strip().strip("/")) for each in search_paths.split(","))
-        self._patterns = [each.parts for each in patterns if each.parts]
+        patterns = (Path(part.strip().strip("/")) for part in search_paths.split(","))
+        self._patterns = [path.parts for path in patterns if path.parts]
         self._paths: dict[str, str] = {}
         self._files: dict[str, RankedFile] = {}
         self._searched: set[tuple[str, ...]] = set()
-        if any("{" in part and part != _APPLICATION for each in self._patterns for part in each):
+        if any(
+            "{" in part and part != _APPLICATION for pattern in self._patterns for part in pattern
+        ):
             raise InvalidArgumentError(
                 f"a search path may have only the placeholder {_APPLICATION}, as a whole folder"
                 " name. Import the folder of each profile into a namespace of its own, and that of"
@@ -58,7 +60,7 @@ class Repository:
             self._list(top)
         except OSError as error:
             raise InvalidArgumentError(f"{error.filename}: {error.strerror}") from error
-        if unmatched := [each for each in self._patterns if each not in self._searched]:
+        if unmatched := [pattern for pattern in self._patterns if pattern not in self._searched]:
             raise InvalidArgumentError(
                 f"no folder matches the search path {'/'.join(unmatched[0])}", field="search-paths"
             )
@@ -81,7 +83,7 @@ class Repository:
                 self.listing.leave_out(name, "not_searched")
             elif not (path.is_file() and path.name.endswith(EXTENSIONS)):
                 self.listing.leave_out(name, "not_properties")
-            elif parts and all(_APPLICATION in each for each in matching):
+            elif parts and all(_APPLICATION in pattern for pattern in matching):
                 self._add_own(name, parts[matching[0].index(_APPLICATION)], path.name)
             else:
                 self._add(name, path.name)
@@ -133,18 +135,18 @@ class Repository:
 
         Call this after all items have been unpacked.
         """
-        served = (each for each in stored if each.endswith(EXTENSIONS) and "/" not in each)
+        served = (path for path in stored if path.endswith(EXTENSIONS) and "/" not in path)
         return [
-            *(TransferNote(each, "winner") for each in changed_winners(self._files)),
-            *(TransferNote(each, "file_gone") for each in served if each not in self._files),
+            *(TransferNote(winner, "winner") for winner in changed_winners(self._files)),
+            *(TransferNote(path, "file_gone") for path in served if path not in self._files),
         ]
 
     def _ranked(self, path: str, documents: list[SpringDocument]) -> RankedFile:
         folder, name = Path(path).parent.parts, Path(path).name
         numbers = (
             number
-            for number, each in enumerate(self._patterns, 1)
-            if len(each) == len(folder) and _leads_to(folder, each)
+            for number, pattern in enumerate(self._patterns, 1)
+            if len(pattern) == len(folder) and _leads_to(folder, pattern)
         )
         return RankedFile(
             path, (min(numbers, default=0), folder, not _SHARED.match(name)), documents
@@ -153,7 +155,7 @@ class Repository:
 
 def _leads_to(parts: tuple[str, ...], pattern: tuple[str, ...]) -> bool:
     """Whether a folder matches a search path, or its beginning."""
-    globs = (each.replace(_APPLICATION, "*") for each in pattern)
+    globs = (segment.replace(_APPLICATION, "*") for segment in pattern)
     return len(parts) <= len(pattern) and all(map(fnmatchcase, parts, globs, strict=False))
 
 

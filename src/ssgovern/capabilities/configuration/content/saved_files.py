@@ -129,8 +129,12 @@ def is_chinese(raw: bytes) -> bool:
     """Whether the bytes look like Chinese text in GBK."""
     if not _is_text(raw, "gb18030"):
         return False
-    characters = [each.encode("gb18030") for each in set(raw.decode("gb18030")) if each > "\x7f"]
-    common = [each for each in characters if _COMMON_CHINESE.fullmatch(each)]
+    characters = [
+        character.encode("gb18030")
+        for character in set(raw.decode("gb18030"))
+        if character > "\x7f"
+    ]
+    common = [character for character in characters if _COMMON_CHINESE.fullmatch(character)]
     # Korean text in EUC-KR also decodes without error as Chinese. It can be recognized because all
     # its characters then fall into the first half of the range of common Chinese characters.
     is_korean = len(common) >= _HANGUL_CHARS_MIN and max(common)[0] <= _HANGUL_LEAD_MAX

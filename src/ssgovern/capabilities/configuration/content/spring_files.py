@@ -56,7 +56,7 @@ class SpringDocument(NamedTuple):
     @property
     def scope(self) -> str:
         """All that limits where the document applies, its cloud platform too; else empty."""
-        return ",".join([*self.condition, *(f"cloud:{each}" for each in self.platforms)])
+        return ",".join([*self.condition, *(f"cloud:{platform}" for platform in self.platforms)])
 
     @property
     def platforms(self) -> list[str]:
@@ -83,12 +83,12 @@ def spring_documents(name: str, content: bytes) -> list[SpringDocument]:
         raise InvalidArgumentError("the content is not UTF-8", field="content") from None
     if name.endswith(".properties"):
         entries = parse_documents(_with_real_separators(text), "properties", lambda _fault: None)
-        flat = [dict(_expanded(each)) for each in entries if each]
+        flat = [dict(_expanded(entry)) for entry in entries if entry]
     else:
         syntax = "json" if name.endswith(".json") else "yaml"
         trees = parse_documents(text, syntax, lambda _fault: None, bare_keys=True)
-        flat = _flattened([each for each in trees if not is_null(each)])
-    return [SpringDocument(each, _settings(each)) for each in flat]
+        flat = _flattened([tree for tree in trees if not is_null(tree)])
+    return [SpringDocument(properties, _settings(properties)) for properties in flat]
 
 
 def _settings(properties: dict[str, Value]) -> dict[str, list[str]]:
@@ -124,8 +124,8 @@ def _with_real_separators(text: str) -> str:
 def _expanded(entries: dict[str, str]) -> Iterator[tuple[str, Value]]:
     for key, value in entries.items():
         if key.endswith("[]"):
-            for index, each in enumerate(value.removesuffix(",").split(",")):
-                yield f"{key[:-2]}[{index}]", each.lstrip()
+            for index, part in enumerate(value.removesuffix(",").split(",")):
+                yield f"{key[:-2]}[{index}]", part.lstrip()
         elif key:
             yield key, value
 
@@ -151,15 +151,15 @@ def _flattened(trees: list[Any]) -> list[dict[str, Value]]:
 
 def _leaves(tree: Any, path: str) -> Iterator[tuple[str, Value]]:
     if isinstance(tree, dict):
-        for key, each in tree.items():
+        for key, child in tree.items():
             part = _scalar(key)
             part = part if isinstance(part, str) else f"[{spring_text(part)}]"
             yield from _leaves(
-                each, path + part if part[:1] == "[" or not path else f"{path}.{part}"
+                child, path + part if part[:1] == "[" or not path else f"{path}.{part}"
             )
     elif isinstance(tree, list) and tree:
-        for index, each in enumerate(tree):
-            yield from _leaves(each, f"{path}[{index}]")
+        for index, child in enumerate(tree):
+            yield from _leaves(child, f"{path}[{index}]")
     else:
         yield path, "" if tree == [] else _scalar(tree)
 

@@ -56,10 +56,10 @@ class SqlRow(NamedTuple):
         tokens = self.values.get(column, ())
         if len(tokens) == 1 and tokens[0].kind == "word" and tokens[0].text.isdecimal():
             return tokens[0].text
-        if [each.name for each in tokens] in (["null"], ["default"]):
+        if [token.name for token in tokens] in (["null"], ["default"]):
             return ""
         literals = tokens[1:] if len(tokens) > 1 and tokens[0].name in _INTRODUCERS else tokens
-        if any(each.kind not in ("text", "hex") for each in literals):
+        if any(literal.kind not in ("text", "hex") for literal in literals):
             raise _fault(self.line, f"its {column} is an expression, and a dump is never run")
         return "".join(map(_decoded, literals))
 
@@ -79,7 +79,11 @@ def rows_in(script: str, usual: Mapping[str, Sequence[str]]) -> Iterator[SqlRow]
         if not table:
             continue
         if verb == "create" and rest and rest[0].text == "(":
-            columns = (each[0] for each in _listed(iter(rest[1:]), line) if each)
+            columns = (
+                tokens_of_value[0]
+                for tokens_of_value in _listed(iter(rest[1:]), line)
+                if tokens_of_value
+            )
             created[table] = [e.name for e in columns if not _NO_COLUMN.fullmatch(e.text.lower())]
         elif verb in ("insert", "replace"):
             filled.add(table)
@@ -120,9 +124,9 @@ def _table_of(statement: list[_Token], tables: Mapping[str, object]) -> tuple[st
         raise _fault(statement[0].line, "names in double quotes: this is no dump of MySQL")
     if name in tables and statement[0].name in ("insert", "replace"):
         return name, statement[at + 1 :]
-    for before, each in pairwise(statement):
-        if before.name == "into" and each.kind == "word" and each.name in tables:
-            raise _fault(each.line, "the text before this INSERT does not end with a semicolon")
+    for before, token in pairwise(statement):
+        if before.name == "into" and token.kind == "word" and token.name in tables:
+            raise _fault(token.line, "the text before this INSERT does not end with a semicolon")
     return (name, statement[at + 1 :]) if name in tables else ("", [])
 
 
@@ -132,7 +136,9 @@ def _inserted(
     tokens, end = iter(rest), _Token("", "", line)
     columns, token = created, next(tokens, end)
     if token.text == "(":
-        columns = [each[0].name for each in _listed(tokens, line) if each]
+        columns = [
+            tokens_of_value[0].name for tokens_of_value in _listed(tokens, line) if tokens_of_value
+        ]
         token = next(tokens, end)
     if token.name not in ("values", "value"):
         raise _fault(line, f"only INSERT INTO {table} … VALUES is read")

@@ -35,9 +35,9 @@ def changed_winners(files: Mapping[str, RankedFile]) -> list[str]:
     `files` are by item name. Values are left out, because they may be secret.
     """
     stems = {name.rpartition(".")[0] for name in files}
-    shared = {each for each in stems if each.partition("-")[0] == _SHARED}
+    shared = {stem for stem in stems if stem.partition("-")[0] == _SHARED}
     conditions = (c for e in files.values() for document in e.documents for c in document.condition)
-    profiles = {each.partition("-")[2] for each in shared} - {""}
+    profiles = {name.partition("-")[2] for name in shared} - {""}
     profiles |= {"default", *re.findall(r"[\w.-]+", " ".join(conditions))}
     # A name does not show whether orders-eu is an application, so it is one unless eu is a profile.
     applications = {min(stem.removesuffix(f"-{e}") for e in profiles) for stem in stems - shared}
@@ -54,10 +54,12 @@ def _changes(files: Mapping[str, RankedFile], application: str, profile: str) ->
     ours: list[RankedFile] = []
     theirs: list[RankedFile] = []
     for suffix in (f"-{profile}", ""):
-        names = (stem + suffix + each for stem in (application, _SHARED) for each in EXTENSIONS)
+        names = (
+            stem + suffix + extension for stem in (application, _SHARED) for extension in EXTENSIONS
+        )
         level = [files[name] for name in dict.fromkeys(names) if name in files]
         ours += level
-        theirs += sorted(level, key=lambda each: each.rank, reverse=True)
+        theirs += sorted(level, key=lambda file: file.rank, reverse=True)
     if ours == theirs:
         return
     platforms = {e for file in ours for document in file.documents for e in document.platforms}
@@ -74,7 +76,11 @@ def _winners(
     """Return the path, spelling and value of each key. Spring takes a list whole from one file."""
     winners: dict[str, tuple[str, str, str]] = {}
     for file in reversed(strongest_first):
-        for document in (each for each in file.documents if _may_apply(each, profile, platform)):
+        for document in (
+            spring_document
+            for spring_document in file.documents
+            if _may_apply(spring_document, profile, platform)
+        ):
             whole: dict[str, list[tuple[str, str]]] = {}
             for key, value in document.properties.items():
                 head = re.split(r"\[\d+\]", key)[0]

@@ -303,28 +303,28 @@ def _names_of(entries: Sequence[zipfile.ZipInfo], stated: str) -> list[str]:
     created the archive. One name may be too short to show that encoding, so all are judged at once.
     """
     local = {
-        each: each.filename.encode("cp437")
-        for each in entries
+        member: member.filename.encode("cp437")
+        for member in entries
         # `zipfile` replaces `filename` if the entry has a second name in Unicode.
-        if not each.flag_bits & _IN_UTF8
-        and each.filename == each.orig_filename
-        and not each.filename.isascii()
+        if not member.flag_bits & _IN_UTF8
+        and member.filename == member.orig_filename
+        and not member.filename.isascii()
     }
     joined = b"/".join(local.values())
     codec = stated or ("gb18030" if is_chinese(joined) else "")
     if _is_utf8(joined):
         # Some names in GBK, such as that for "system", are also valid two-byte UTF-8.
-        may_be_gbk = all(each.create_system == _MADE_ON_WINDOWS for each in local) and codec
+        may_be_gbk = all(member.create_system == _MADE_ON_WINDOWS for member in local) and codec
         if not may_be_gbk or max(joined.decode(), default="") >= "\u0800":
             codec = "utf-8"
     try:
-        names = {each: raw.decode(codec or "ascii") for each, raw in local.items()}
+        names = {member: raw.decode(codec or "ascii") for member, raw in local.items()}
     except UnicodeDecodeError:
         raise InvalidArgumentError(
             f"the name {next(iter(local)).filename!r} is in an unknown encoding: pass --encoding,"
             " such as gbk or cp850, or create the zip file with names in UTF-8"
         ) from None
-    return [names.get(each, each.filename) for each in entries]
+    return [names.get(member, member.filename) for member in entries]
 
 
 # --- writing ------------------------------------------------------------------------------

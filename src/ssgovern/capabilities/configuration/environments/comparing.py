@@ -53,10 +53,10 @@ class Comparison(NamedTuple):
     @property
     def counts(self) -> dict[str, int]:
         """The numbers of items that the target lacks something of or that differ, and of keys."""
-        lacking = sum(each.rank == 0 for each in self.items)
-        other = sum(each.status != "same" for each in self.items) - lacking
+        lacking = sum(item.rank == 0 for item in self.items)
+        other = sum(item.status != "same" for item in self.items) - lacking
         kinds = "missing", "extra", "changed", "respelled"
-        keys = {kind: sum(len(getattr(each, kind)) for each in self.items) for kind in kinds}
+        keys = {kind: sum(len(getattr(item, kind)) for item in self.items) for kind in kinds}
         return {"lacking": lacking, "other": other, **keys}
 
 
@@ -92,7 +92,7 @@ async def compare(
             }
         pairs = []
         for (group, name), sides in reads.items():
-            own, other = (each.result() for each in sides)
+            own, other = (task.result() for task in sides)
             if isinstance(own, ItemContent) and isinstance(other, ItemContent):
                 pairs.append((group, own, other))
             else:
@@ -101,18 +101,22 @@ async def compare(
                     _without_contents(group, name, own, other)._replace(is_secret=is_secret)
                 )
         found += await differences(pairs)
-    found = [each for each in found if each.status != "same" or each.respelled or each.reordered]
-    found.sort(key=lambda each: (each.rank, each.group, each.name))
-    return Comparison(found, len(names) - sum(each.status != "same" for each in found))
+    found = [
+        difference
+        for difference in found
+        if difference.status != "same" or difference.respelled or difference.reordered
+    ]
+    found.sort(key=lambda difference: (difference.rank, difference.group, difference.name))
+    return Comparison(found, len(names) - sum(difference.status != "same" for difference in found))
 
 
 async def _listed(place: Place) -> dict[_Name, ConfigVersion]:
     groups = [place.group] if place.group else set(await place.items.groups()) - {NAMESPACES_GROUP}
     return {
-        (group, each.name): each.version
+        (group, item.name): item.version
         for group in sorted(groups)
-        for each in await place.items.items(place.name, group=group)
-        if place.name in ("", each.name)
+        for item in await place.items.items(place.name, group=group)
+        if place.name in ("", item.name)
     }
 
 
@@ -145,7 +149,7 @@ async def _read(place: Place, group: str, name: str) -> ItemContent | SsGovernEr
 def _without_contents(
     group: str, name: str, own: ItemContent | SsGovernError, other: ItemContent | SsGovernError
 ) -> ItemDifference:
-    errors = [each for each in (own, other) if isinstance(each, SsGovernError)]
+    errors = [outcome for outcome in (own, other) if isinstance(outcome, SsGovernError)]
     for error in errors:
         if not isinstance(error, NotFoundError | PermissionDeniedError):
             raise error

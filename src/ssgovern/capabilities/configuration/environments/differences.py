@@ -79,7 +79,7 @@ class ItemDifference(NamedTuple):
 
 def differences(pairs: Sequence[tuple[str, ItemContent, ItemContent]]) -> list[ItemDifference]:
     """Compare each (group, source, target)."""
-    return [_difference(*each) for each in pairs]
+    return [_difference(*pair) for pair in pairs]
 
 
 def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDifference:
@@ -88,10 +88,13 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
     if source.content == target.content:
         return result._replace(status="same")
     sides = []
-    for each, invalid in ((source, KeyProblem.INVALID_SOURCE), (target, KeyProblem.INVALID_TARGET)):
-        syntax = syntax_of(each.name, each.type)
+    for content, invalid in (
+        (source, KeyProblem.INVALID_SOURCE),
+        (target, KeyProblem.INVALID_TARGET),
+    ):
+        syntax = syntax_of(content.name, content.type)
         try:
-            sides.append(keys_of(syntax, each.content) if syntax else None)
+            sides.append(keys_of(syntax, content.content) if syntax else None)
         except InvalidArgumentError as error:
             # The parser's own message may quote a secret.
             sides.append(None)
@@ -100,18 +103,20 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
             )
     ours, theirs = sides
     if ours is None or theirs is None:
-        old, new = (each.content.replace(b"\r\n", b"\n") for each in (target, source))
+        old, new = (content.content.replace(b"\r\n", b"\n") for content in (target, source))
         if old.rstrip(b"\n") == new.rstrip(b"\n"):
             return result._replace(status="same", problem="")
         return result if is_secret else result._replace(lines=previewed_difference(old, new))
 
     def row(own: KeyValue | None, other: KeyValue | None) -> KeyDifference:
-        values = (each and (HIDDEN if is_secret else _shown(each)) for each in (own, other))
+        values = (
+            attribute and (HIDDEN if is_secret else _shown(attribute)) for attribute in (own, other)
+        )
         return KeyDifference(_encodable(next(filter(None, (own, other))).label), *values)
 
-    missing = [row(each, None) for id_, each in ours.items() if id_ not in theirs]
-    extra = [row(None, each) for id_, each in theirs.items() if id_ not in ours]
-    both = [(each, theirs[id_]) for id_, each in ours.items() if id_ in theirs]
+    missing = [row(attribute, None) for id_, attribute in ours.items() if id_ not in theirs]
+    extra = [row(None, attribute) for id_, attribute in theirs.items() if id_ not in ours]
+    both = [(attribute, theirs[id_]) for id_, attribute in ours.items() if id_ in theirs]
     changed = [row(own, other) for own, other in both if own.meaning != other.meaning]
     status: Literal["different", "same"] = "different" if missing or extra or changed else "same"
     return result._replace(
@@ -121,7 +126,7 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
         changed=changed,
         respelled=[*filter(None, starmap(_respelled, both))],
         reordered=[*map(_encodable, dict.fromkeys(misplaced(ours, theirs).values()))],
-        marks=[marked(each.source or "", each.target or "") for each in changed],
+        marks=[marked(difference.source or "", difference.target or "") for difference in changed],
         hidden_changed=[
             _encodable(own.label) for own, other in both if _passwords(own) != _passwords(other)
         ],

@@ -60,7 +60,7 @@ def elements(key: str) -> list[str]:
 
 def spelling_of(key: str) -> list[str]:
     """Return a flat key's parts as they are spelled, without the syntax between them."""
-    return [each.removeprefix("[").removesuffix("]") for each in elements(key)]
+    return [element.removeprefix("[").removesuffix("]") for element in elements(key)]
 
 
 @lru_cache(maxsize=4096)
@@ -94,8 +94,8 @@ def _grouped(properties: dict[str, Value]) -> dict[str, list[tuple[str, str]]]:
     lists = {key.partition("[0]")[0] for key in properties if "[0]" in key}
     grouped: dict[str, list[tuple[str, str]]] = {}
     for key, value in properties.items():
-        starts = (key[: each.start()] for each in _INDEX.finditer(key))
-        owner = next((each for each in starts if each in lists), key)
+        starts = (key[: match.start()] for match in _INDEX.finditer(key))
+        owner = next((start for start in starts if start in lists), key)
         grouped.setdefault(owner, []).append((key, spring_text(value)))
     return grouped
 
@@ -106,5 +106,5 @@ def _meaning(key: str, entries: tuple[tuple[str, str], ...]) -> object:
     values = {path_of(flat[len(key) :]): value for flat, value in entries}
     plain = [values.get((str(index),)) for index in range(len(values))]
     # Spring binds `a,b` to the same list as its two entries.
-    is_plain = all(each is not None and "," not in each for each in plain)
+    is_plain = all(text is not None and "," not in text for text in plain)
     return ",".join(map(str, plain)) if is_plain else values

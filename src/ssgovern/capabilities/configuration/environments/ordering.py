@@ -19,16 +19,16 @@ def misplaced(ours: Keys, theirs: Keys) -> dict[tuple[KeyId, str], str]:
     """
     found, other_maps = {}, _maps(theirs)
     for parent, labels in _maps(ours).items():
-        other = [each for each in other_maps.get(parent, ()) if each in labels]
+        other = [other_map for other_map in other_maps.get(parent, ()) if other_map in labels]
         shared = {*other}
-        for key, start in _crossings([each for each in labels if each in shared], other):
+        for key, start in _crossings([label for label in labels if label in shared], other):
             found[parent._replace(path=(*parent.path, key)), start] = labels[key]
     return found
 
 
 def _maps(keys: Keys) -> dict[KeyId, dict[str, str]]:
     """Return the keys of each map that has a pattern, in their order, with their labels."""
-    flat = [(id_.profile, key) for id_, each in keys.items() for key, _ in each.entries]
+    flat = [(id_.profile, key) for id_, key_value in keys.items() for key, _ in key_value.entries]
     maps: dict[KeyId, dict[str, str]] = {
         KeyId(profile, path_of(key)[:depth]): {}
         for profile, key in flat
@@ -36,7 +36,7 @@ def _maps(keys: Keys) -> dict[KeyId, dict[str, str]]:
         for depth, part in enumerate(path_of(key))
         if "*" in part
     }
-    depths = {len(each.path) for each in maps}
+    depths = {len(key_id.path) for key_id in maps}
     for profile, key in flat if maps else ():
         path = path_of(key)
         for depth in depths.intersection(range(len(path))):
@@ -56,7 +56,7 @@ def _crossings(ours: list[str], theirs: list[str]) -> Iterator[tuple[str, str]]:
                 patterns.setdefault(key.partition("*")[0], ([], []))[side].append(place)
     lengths = sorted({*map(len, patterns)})
     for place, key in enumerate(ours):
-        for start in (key[:each] for each in lengths if each <= len(key)):
+        for start in (key[:length] for length in lengths if length <= len(key)):
             own, other = patterns.get(start, ([], []))
             if bisect_left(own, place) != bisect_left(other, places[key]):
                 yield key, start

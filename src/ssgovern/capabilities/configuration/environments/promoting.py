@@ -51,7 +51,7 @@ def promoted(
     ours = _keys(syntax, source.content, KeyProblem.INVALID_SOURCE)
     theirs = _keys(syntax, target.content, KeyProblem.INVALID_TARGET)
     chosen = {
-        *(_id_of(each, ours) for each in labels),
+        *(_id_of(label, ours) for label in labels),
         *(ours.keys() - theirs if with_missing else ()),
     }
     if len(chosen) > KEYS_MAX or not (chosen or with_missing):
@@ -96,7 +96,7 @@ def _keys(syntax: str, content: bytes, invalid: KeyProblem) -> Keys:
 def _id_of(label: str, keys: Keys) -> KeyId:
     """Find a key by its label, in any of Spring's spellings."""
     key, _, profile = label.rpartition("@")
-    exact = (id_ for id_, each in keys.items() if each.label == label)
+    exact = (id_ for id_, key_value in keys.items() if key_value.label == label)
     for id_ in (*exact, KeyId("", path_of(label)), KeyId(profile, path_of(key))):
         if id_ in keys:
             return id_
@@ -105,13 +105,13 @@ def _id_of(label: str, keys: Keys) -> KeyId:
 
 def _check_order(source: Keys, before: Keys, after: Keys) -> None:
     known = misplaced(source, before)
-    for each, label in misplaced(source, after).items():
-        if each not in known:
+    for key, label in misplaced(source, after).items():
+        if key not in known:
             raise InvalidArgumentError(KeyProblem.ORDER(label), field="key")
 
 
 def _meanings(keys: Keys) -> dict[KeyId, object]:
-    return {id_: each.meaning for id_, each in keys.items()}
+    return {id_: key.meaning for id_, key in keys.items()}
 
 
 def _reads_as(syntax: str, content: bytes, expected: dict[KeyId, object]) -> bool:
@@ -130,7 +130,7 @@ def _with_property(
         return text
     if len(key.entries) == 1:
         wanted = wanted[-1:]
-    lines = [each["key"] + each["value"] for each in wanted]
+    lines = [match["key"] + match["value"] for match in wanted]
     if old and present and (key.entries[0][0], present.entries[0][0]) == (key.key, present.key):
         # The destination keeps its own spelling, and the earlier entries that this one overrides.
         old, own = old[-1:], old[-1]["key"]
@@ -138,11 +138,11 @@ def _with_property(
     new = re.sub(r"\r?\n", line_end, "\n".join(lines))
     if not old:
         return text + (line_end if text and not text.endswith("\n") else "") + new + line_end
-    for each in reversed(old[1:]):
-        text = text[: each.start()] + text[each.end() :]
+    for match in reversed(old[1:]):
+        text = text[: match.start()] + text[match.end() :]
     return text[: old[0].start()] + new + text[old[0].end("value") :]
 
 
 def _entries(text: str, key: KeyValue) -> list[re.Match[str]]:
-    flat = {each for each, _ in key.entries}
+    flat = {path for path, _ in key.entries}
     return [e for e in _PROPERTY.finditer(text) if flat & properties_documents(e[0])[0].keys()]

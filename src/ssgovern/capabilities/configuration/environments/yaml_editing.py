@@ -93,7 +93,7 @@ def with_key(text: str, origin: str, syntax: str, id_: KeyId, label: str, line_e
 
     if not (roots := target.roots(id_.profile)) and (id_.profile or target.documents):
         raise InvalidArgumentError(KeyProblem.NO_DOCUMENT(label), field="key")
-    parents = [each for each in trails if isinstance(each[-1][1], yaml.MappingNode)]
+    parents = [candidate for candidate in trails if isinstance(candidate[-1][1], yaml.MappingNode)]
     nearest = max(reversed(parents), key=_depth, default=())
     parent = nearest[-1][1] if nearest else roots[-1] if roots else None
     return _added(
@@ -142,7 +142,7 @@ def _depth(trail: _Trail) -> int:
 
 
 def _exact(trails: list[_Trail], id_: KeyId) -> _Trail | None:
-    return next((each for each in reversed(trails) if _depth(each) == len(id_.path)), None)
+    return next((trail for trail in reversed(trails) if _depth(trail) == len(id_.path)), None)
 
 
 def _is_alias(key: yaml.Node, value: yaml.Node) -> bool:

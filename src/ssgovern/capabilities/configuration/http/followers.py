@@ -28,31 +28,36 @@ async def followers_of(
     Followers that rejected a version are listed first, then those on the least common versions.
     """
     found = await stored.listeners(key, limits.HTTP_FORWARD_MS / 1000.0)
-    counts = Counter(each.version for each in found.subscribers)
+    counts = Counter(subscriber.version for subscriber in found.subscribers)
     ordered = sorted(
         found.subscribers,
-        key=lambda each: (not each.rejection, counts[each.version], each.client_name, each.address),
+        key=lambda subscriber: (
+            not subscriber.rejection,
+            counts[subscriber.version],
+            subscriber.client_name,
+            subscriber.address,
+        ),
     )
     return bodies.ConfigFollowers(
         total=len(ordered),
-        rejected_total=sum(1 for each in ordered if each.rejection),
+        rejected_total=sum(1 for subscriber in ordered if subscriber.rejection),
         versions=[
             bodies.ConfigVersionUse(version=version or None, followers=count)
             for version, count in sorted(counts.items(), reverse=True)
         ],
         followers=[
             bodies.ConfigFollower(
-                session_id=each.session_id,
-                client_name=each.client_name,
-                is_name_guessed=each.is_name_guessed,
-                address=each.address,
-                instance_id=each.instance_id or None,
-                version=each.version or None,
-                rejection=each.rejection or None,
-                warning=each.warning or None,
-                behind_ms=round(each.behind_s * 1000.0),
+                session_id=subscriber.session_id,
+                client_name=subscriber.client_name,
+                is_name_guessed=subscriber.is_name_guessed,
+                address=subscriber.address,
+                instance_id=subscriber.instance_id or None,
+                version=subscriber.version or None,
+                rejection=subscriber.rejection or None,
+                warning=subscriber.warning or None,
+                behind_ms=round(subscriber.behind_s * 1000.0),
             )
-            for each in ordered[:listed_max]
+            for subscriber in ordered[:listed_max]
         ],
         unreachable_nodes=list(found.unanswered),
     )

@@ -49,20 +49,22 @@ class _ItemFormat:
     def answer(self, found: ChangeBatch, position: str, *, more: bool) -> bodies.ConfigChanges:
         return bodies.ConfigChanges(
             reset=[int(shard) for shard in found.whole],
-            items=[each for change in found.services for each in _present_in(change)],
+            items=[
+                config_change for change in found.services for config_change in _present_in(change)
+            ],
             position=position,
             more=more,
         )
 
     def events(self, change: TopicDelta, id_: str) -> Iterable[bytes]:
-        for each in _present_in(change):
-            yield event_bytes("item", each.model_dump(), id_)
+        for config_change in _present_in(change):
+            yield event_bytes("item", config_change.model_dump(), id_)
 
 
 def _present_in(change: TopicDelta) -> Iterator[bodies.ConfigChange]:
     """Yield an item's change as a response body, unless only its trial version changed."""
-    versions = (pb.ConfigVersion.FromString(each) for each in change.upserted)
-    present = next((each for each in versions if each.id == PRESENT), None)
+    versions = (pb.ConfigVersion.FromString(document) for document in change.upserted)
+    present = next((version for version in versions if version.id == PRESENT), None)
     if present is not None or not change.since or PRESENT in change.removed:
         yield _change_body(change.key, present)
 

@@ -71,19 +71,19 @@ async def _next_page(stored: ItemsFor, request: pb.ListConfigRequest) -> bodies.
     wanted.MergeFrom(request)
     pages = await stored.pages("list", wanted, pb.ListConfigResponse)
     found, end = merge_pages(
-        (each for page in pages for each in page.items),
+        (config_item for page in pages for config_item in page.items),
         (page.next_page_token for page in pages if page.next_page_token),
-        lambda each: each.item.service,
+        lambda config_item: config_item.item.service,
         request.page_size,
     )
     return bodies.ConfigItems(
         namespace=request.namespace,
         group=request.group,
-        items=[_item_body(each) for each in found if not each.left_out],
+        items=[_item_body(config_item) for config_item in found if not config_item.left_out],
         left_out=[
-            bodies.ConfigLeftOut(name=each.item.service, reason=each.left_out)
-            for each in found
-            if each.left_out
+            bodies.ConfigLeftOut(name=config_item.item.service, reason=config_item.left_out)
+            for config_item in found
+            if config_item.left_out
         ],
         next_page_token=end,
     )
@@ -159,7 +159,7 @@ async def versions(context: ApiContext, request: ApiRequest) -> Answer:
         ItemsFor.request(context, request.scope), key, before, query.page_size
     )
     page = bodies.ConfigVersions(
-        versions=[version_body(key.service, each) for each in found.versions],
+        versions=[version_body(key.service, version) for version in found.versions],
         next_page_token=str(found.versions[-1].version) if found.more else None,
     )
     return Answer(page)
@@ -298,7 +298,7 @@ def _published(
         version=made.version.version,
         proposal=None if made.version.version else made.version.proposal or None,
         changed=made.version.version > 0 and not made.unchanged,
-        review=[bodies.ReviewWarning(**each._asdict()) for each in warnings],
+        review=[bodies.ReviewWarning(**warning._asdict()) for warning in warnings],
         epoch=made.epoch,
         revision=made.revision,
     )

@@ -30,13 +30,13 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     if body.roll_back:
         released = await stored.roll_back(key, body.roll_back, body.comment)
     else:
-        wanted = {each.name: _wanted(each, body.comment) for each in body.items}
+        wanted = {item.name: _wanted(item, body.comment) for item in body.items}
         if len(wanted) != len(body.items):
             raise InvalidArgumentError("an item is named twice", field="items")
         released = await stored.release(key, wanted)
     items = await stored.configuration(key.namespace)
     warnings = await items.review_release(released, group=key.group)
-    review = [bodies.ReviewWarning(**each._asdict()) for each in warnings]
+    review = [bodies.ReviewWarning(**warning._asdict()) for warning in warnings]
     return Answer(_body(released).model_copy(update={"review": review}), status=201)
 
 
@@ -50,8 +50,11 @@ def _wanted(item: parameters.ConfigReleaseItem, comment: str) -> ToRelease:
 def _body(found: ConfigRelease) -> bodies.ConfigRelease:
     items = [
         bodies.ConfigMember(
-            name=each.item, version=each.version, before=each.before or None, deleted=each.deleted
+            name=member.item,
+            version=member.version,
+            before=member.before or None,
+            deleted=member.deleted,
         )
-        for each in found.members
+        for member in found.members
     ]
     return bodies.ConfigRelease(name=found.name, items=items)

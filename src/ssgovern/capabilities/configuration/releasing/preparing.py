@@ -156,7 +156,7 @@ class PreparedItems:
     def freeze(self) -> FrozenReleases:
         """Return a point-in-time view for a snapshot."""
         topics = self._items.topics
-        prepared = ((key, topics[key].revision, each) for key, each in self.prepared.items())
+        prepared = ((key, topics[key].revision, version) for key, version in self.prepared.items())
         return FrozenReleases(tuple(prepared), self.releases.freeze())
 
     def restore(self, saved: pb.SnapshotConfigItem) -> None:
@@ -207,8 +207,8 @@ class FrozenReleases(NamedTuple):
     def in_order(self) -> FrozenReleases:
         """Return a copy sorted by name."""
         return FrozenReleases(
-            tuple(sorted(self.prepared, key=lambda each: each[0])),
-            tuple(sorted(self.releases, key=lambda each: each[0])),
+            tuple(sorted(self.prepared, key=lambda entry: entry[0])),
+            tuple(sorted(self.releases, key=lambda entry: entry[0])),
         )
 
 

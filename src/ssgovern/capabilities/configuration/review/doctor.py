@@ -33,9 +33,10 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         items = in_namespace(visit.namespaces[0], namespace).configuration
         for group in await items.groups():
             asked = [
-                reviewed(group, each.name, each.trial or each.version.version)
-                for each in await items.items(group=group)
-                if each.trial or may_warn(ServiceKey(namespace, group, each.name), each.version)
+                reviewed(group, config_item.name, config_item.trial or config_item.version.version)
+                for config_item in await items.items(group=group)
+                if config_item.trial
+                or may_warn(ServiceKey(namespace, group, config_item.name), config_item.version)
             ]
             for code, message, item, _ in await items.review_versions(asked):
                 where, remedy = (

@@ -39,7 +39,9 @@ def mistakes(key: ServiceKey, content: bytes) -> list[tuple[str, str]]:
             ("dubbo-group", f"{looks}. If the item is for Dubbo, publish it with `-g dubbo`")
         )
     if ending in _LISTS and (text := content.decode(errors="replace")).strip():
-        warnings += [("dubbo-rule", f"{name}: {each}") for each in _mistakes(text, *_LISTS[ending])]
+        warnings += [
+            ("dubbo-rule", f"{name}: {mistake}") for mistake in _mistakes(text, *_LISTS[ending])
+        ]
     return warnings
 
 

@@ -47,18 +47,18 @@ async def review(
     if len(request.items) > (most := limits.CONFIG_REVIEWED_MAX):
         raise LimitExceededError(f"one review covers at most {most} items", limit=most)
     warnings = await _in_time(context, request)
-    return pb.ReviewConfigResponse(warnings=[each._asdict() for each in warnings])
+    return pb.ReviewConfigResponse(warnings=[warning._asdict() for warning in warnings])
 
 
 async def _in_time(context: ReviewContext, request: pb.ReviewConfigRequest) -> list[ChangeWarning]:
     warnings: dict[ChangeWarning, None] = {}
     try:
         async with asyncio.timeout(min(request.patience_ms, limits.CONFIG_REVIEW_MS_MAX) / 1000):
-            changes = [await _change(context, each) for each in request.items]
-            async for each in warnings_of(context, [*filter(None, changes)]):
-                warnings[each._replace(message=each.message[: limits.CONFIG_WARNING_CHARS_MAX])] = (
-                    None
-                )
+            changes = [await _change(context, item) for item in request.items]
+            async for warning in warnings_of(context, [*filter(None, changes)]):
+                warnings[
+                    warning._replace(message=warning.message[: limits.CONFIG_WARNING_CHARS_MAX])
+                ] = None
                 if len(warnings) == limits.CONFIG_WARNINGS_MAX:
                     return [*warnings, incomplete("there are too many warnings")]
     except TimeoutError:
@@ -86,8 +86,8 @@ async def warnings_of(
             e for e in changes if claim_on(e.key.service) and capability.item_mark in e.key.service
         ]
         if own and capability.item_review:
-            async for each in capability.item_review()(context, own):
-                yield each
+            async for warning in capability.item_review()(context, own):
+                yield warning
     for key, before, after, *_ in changes:
         if before is not None and after is None and (message := await _in_use(context, key)):
             yield ChangeWarning("deleted-in-use", message, key.service)
@@ -144,7 +144,9 @@ async def _change(context: ReviewContext, asked: pb.ReviewedItem) -> ItemChange 
             else:
                 compiled = compile_(key, content, ())
         after = replace(version_from_wire(sent), content=content, compiled=compiled)
-    before, after = (None if each is None or each.deleted else each for each in (before, after))
+    before, after = (
+        None if version is None or version.deleted else version for version in (before, after)
+    )
     return ItemChange(key, before, after, trial, is_published=bool(sent.version))
 
 
@@ -166,12 +168,14 @@ async def _of_any_item(
     if after.version and (meant := after.labels.get(INVALID_AS)):
         yield "stored-as-text", f"{name} is not valid {meant}, so it is text until you correct it"
     if dubbo.is_its_name(name) and after.content is not None:
-        for each in await context.workers.do(context.reader, dubbo.mistakes, key, after.content):
-            yield each
+        for mistake in await context.workers.do(context.reader, dubbo.mistakes, key, after.content):
+            yield mistake
     names = after.audience.names if after.audience else ()
-    if any(":" in each for each in names) and context.allows("config-read", key):
+    if any(":" in candidate for candidate in names) and context.allows("config-read", key):
         followers = await context.registry.configuration.followers(name, group=key.group)
-        hosts = {each.address for each in followers.subscribers if each.port == "nacos"} - {*names}
+        hosts = {
+            subscriber.address for subscriber in followers.subscribers if subscriber.port == "nacos"
+        } - {*names}
         for address in names:
             if (host := address.rpartition(":")[0].strip("[]")) in hosts:
                 yield (

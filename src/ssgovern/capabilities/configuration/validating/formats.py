@@ -91,10 +91,10 @@ def claim_on(name: str) -> FormatClaim | None:
     cache could hold very long keys.
     """
     if name[:1] == "@" and not name.endswith(SCHEMA):
-        for each in capabilities().values():
-            if each.item_mark and each.item_format and each.item_mark in name:
-                prefix = "".join(name.partition(each.item_mark)[:2])
-                return FormatClaim(each.item_format, prefix)
+        for capability in capabilities().values():
+            if capability.item_mark and capability.item_format and capability.item_mark in name:
+                prefix = "".join(name.partition(capability.item_mark)[:2])
+                return FormatClaim(capability.item_format, prefix)
     return None
 
 
@@ -111,5 +111,7 @@ def changed_sentences(
     """Return the sentences that only an item's old compiled form has, and only its new one."""
     claim = claim_on(name)
     describe = None if claim is None else claim.format().sentences
-    old, new = (describe(each, language) if describe and each else () for each in (before, after))
-    return [each for each in old if each not in new], [each for each in new if each not in old]
+    old, new = (
+        describe(content, language) if describe and content else () for content in (before, after)
+    )
+    return [line for line in old if line not in new], [line for line in new if line not in old]

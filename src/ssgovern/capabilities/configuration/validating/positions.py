@@ -124,8 +124,8 @@ def _toml_names(text: str) -> Iterator[tuple[int, int, list[str]]]:
                 name = tuple(names)
                 counts[name] = counts.get(name, -1) + 1
             table = []
-            for each in names:
-                table.append(each)
+            for part in names:
+                table.append(part)
                 if tuple(table) in counts:
                     table.append(str(counts[tuple(table)]))
             yield number, column, table

@@ -79,13 +79,17 @@ def _readings(documents: list[Any]) -> Iterator[tuple[list[int], Any]]:
 
     Each document for a profile is merged with the documents that always apply.
     """
-    filled = {number: each for number, each in enumerate(documents) if not is_null(each)}
+    filled = {
+        number: document for number, document in enumerate(documents) if not is_null(document)
+    }
     if len(filled) < 2 or profiles.is_series(list(filled.values())):
-        yield from (([number], each) for number, each in (filled or {0: None}).items())
+        yield from (([number], document) for number, document in (filled or {0: None}).items())
         return
-    common = [number for number, each in filled.items() if not profiles.condition_of(each)]
-    for numbers in [sorted([*common, each]) for each in filled if each not in common] or [common]:
-        yield numbers, merged(profiles.without_condition(filled[each]) for each in numbers)
+    common = [number for number, document in filled.items() if not profiles.condition_of(document)]
+    for numbers in [sorted([*common, number]) for number in filled if number not in common] or [
+        common
+    ]:
+        yield numbers, merged(profiles.without_condition(filled[number]) for number in numbers)
 
 
 def _validator_class(name: str, schema: Any) -> Any:
@@ -132,8 +136,8 @@ def _check_subschemas(name: str, part: Resource[Any], resolver: Any) -> None:
                 raise InvalidArgumentError(
                     f"{name}: the pattern {pattern!r:.200} cannot be read: {error}", field="content"
                 ) from None
-    for each in part.subresources():
-        _check_subschemas(name, each, resolver.in_subresource(each))
+    for subresource in part.subresources():
+        _check_subschemas(name, subresource, resolver.in_subresource(subresource))
 
 
 def _violation(
@@ -163,9 +167,9 @@ def _as_json(value: Any) -> Any:
     if isinstance(value, Tagged):
         return _as_json(value.value)
     if isinstance(value, Mapping):
-        return {_name(name): _as_json(each) for name, each in value.items()}
+        return {_name(name): _as_json(element) for name, element in value.items()}
     if isinstance(value, (list, tuple, set)):
-        return [_as_json(each) for each in value]
+        return [_as_json(element) for element in value]
     if isinstance(value, (date, datetime, time)):
         return value.isoformat()
     if isinstance(value, bytes):

@@ -100,8 +100,8 @@ def _compiled(validation: Validation) -> bytes:
 def hidden(name: str, error: InvalidArgumentError | None) -> InvalidArgumentError:
     """Return the error for an invalid secret. It keeps only the position of `error`."""
     fields = {} if error is None else error.fields
-    position = {each: fields[each] for each in ("line", "column") if each in fields}
-    where = ", ".join(f"{each} {number}" for each, number in position.items())
+    position = {field: fields[field] for field in ("line", "column") if field in fields}
+    where = ", ".join(f"{field} {number}" for field, number in position.items())
     return InvalidArgumentError(
         f"{name} is not valid, or does not fit its schema{f' ({where})' if where else ''}. Details "
         "are hidden because a secret is involved: validate the source file",

@@ -83,7 +83,7 @@ class ItemsFollower(PollingSubscriber):
 
     def update(self, state: ItemsState, program_id: str, items: ItemsFor) -> None:
         """Follow what a poll names, and note what the program uses. Raises as `check_rights`."""
-        asked = {(each.group or self._group.group, each.name): each for each in state.items}
+        asked = {(item.group or self._group.group, item.name): item for item in state.items}
         if asked.keys() != self._uses.keys():
             self._follow(asked, items)
         names, labels = (state.name, *state.aliases), state.labels
@@ -93,19 +93,19 @@ class ItemsFollower(PollingSubscriber):
             self.introduce(state.name, state.host)
         if (report := (state.applying, state.rejection, state.warning)) != self._report:
             self._report, self.is_due = report, True
-        for name, each in asked.items():
+        for name, item in asked.items():
             use = self._uses[name]
-            if use.received != each.received:
-                tag = each.received.removesuffix(_DENIED)
+            if use.received != item.received:
+                tag = item.received.removesuffix(_DENIED)
                 is_ours = not tag or (use.sent is not None and tag_of(use.sent.version) == tag)
                 use.brought_s = None if is_ours else self._wakeups.loop.time()
-            if use.received != each.received or use.version != each.version:
-                use.received, use.version, self.is_due = each.received, each.version, True
+            if use.received != item.received or use.version != item.version:
+                use.received, use.version, self.is_due = item.received, item.version, True
 
     def check_rights(self, items: ItemsFor) -> None:
         """Raise PermissionDeniedError unless the program may follow all its items."""
         self.is_due = True
-        _check_names(items, [each.copy.key for each in self._uses.values()])
+        _check_names(items, [use.copy.key for use in self._uses.values()])
 
     def on_poll(self) -> None:
         for use in self._uses.values() if self.is_due else ():
@@ -136,7 +136,7 @@ class ItemsFollower(PollingSubscriber):
     # --- PollingSubscriber -----------------------------------------------------------------
 
     def topics(self) -> Collection[ServiceKey]:
-        return [each.copy.topic for each in self._uses.values()]
+        return [use.copy.topic for use in self._uses.values()]
 
     def confirmation(self, topic: ServiceKey) -> Confirmation | None:
         self._step()
@@ -150,7 +150,7 @@ class ItemsFollower(PollingSubscriber):
     # --- versions --------------------------------------------------------------------------
 
     def _follow(self, asked: Collection[tuple[str, str]], items: ItemsFor) -> None:
-        keys = [valid_key(self._group.namespace, *each) for each in asked]
+        keys = [valid_key(self._group.namespace, *names) for names in asked]
         _check_names(items, keys)
         self.close()
         for name, key in zip(asked, keys, strict=True):
@@ -171,10 +171,10 @@ class ItemsFollower(PollingSubscriber):
                 use.copy = self._use(use.copy.key)
             if (state := use.copy.state_for(self._identity)) is not None:
                 states[use] = state
-        if any(each.version and each.version.release for each in states.values()):
+        if any(item_state.version and item_state.version.release for item_state in states.values()):
             states = self._of_whole_releases(states)
         self.is_loaded |= len(states) == len(self._uses)
-        if not (self.is_loaded and all(self._is_no_older(*each) for each in states.items())):
+        if not (self.is_loaded and all(self._is_no_older(*entry) for entry in states.items())):
             return {}
         for use, state in states.items():
             if use.sent is None:
@@ -217,7 +217,7 @@ def _check_names(items: ItemsFor, keys: Collection[ServiceKey]) -> None:
 
     A role need not cover `cart-prod.yaml` beside `cart.yaml`, as long as no such item exists.
     """
-    unreadable = [each for each in keys if not items.allows(READ, each)]
+    unreadable = [service_key for service_key in keys if not items.allows(READ, service_key)]
     general = [(e.group, *posixpath.splitext(e.service)) for e in keys if e not in unreadable]
     for key in unreadable:
         if not any(

@@ -73,11 +73,11 @@ class SharedItem(SharedCopy):
         Without a program, return the version that is not on trial.
         """
         chosen = None
-        for each in self._versions:
-            if each.audience is None:
-                chosen = each
-            elif program is not None and is_in(each.audience, program, self.key.service):
-                chosen = each
+        for version in self._versions:
+            if version.audience is None:
+                chosen = version
+            elif program is not None and is_in(version.audience, program, self.key.service):
+                chosen = version
                 break
         if not self.is_loaded or (chosen is not None and _lacks_content(chosen)):
             return None
@@ -132,10 +132,13 @@ class SharedItem(SharedCopy):
     # --- following -------------------------------------------------------------------------
 
     def _decode(self) -> None:
-        documents, known = self._view.documents, {each.revision: each for each in self._versions}
+        documents, known = (
+            self._view.documents,
+            {version.revision: version for version in self._versions},
+        )
         self._versions = [
-            known.get(each.revision, each) if _lacks_content(each) else each
-            for _, each in versions_in(documents)
+            known.get(version.revision, version) if _lacks_content(version) else version
+            for _, version in versions_in(documents)
         ]
         self._prepared_for, self._encoded = prepared_in(documents), {}
 
@@ -163,13 +166,15 @@ class SharedItem(SharedCopy):
             await asyncio.sleep(_FETCH_RETRY_S)
             return
         self._versions = [
-            replace(each, content=whole.content) if each.revision == lacking.revision else each
-            for each in self._versions
+            replace(version, content=whole.content)
+            if version.revision == lacking.revision
+            else version
+            for version in self._versions
         ]
 
     def _wake(self) -> None:
-        for each in self.users if self.is_loaded or self.is_closed else ():
-            each.wake()
+        for subscriber in self.users if self.is_loaded or self.is_closed else ():
+            subscriber.wake()
 
 
 def _lacks_content(version: ConfigVersion) -> bool:

@@ -182,7 +182,7 @@ class ServicesFollower(PollingSubscriber):
 
     def update(self, state: ServicesState, program_id: str, problem_of: ProblemOf) -> None:
         """Follow what a poll names, and note the applied tags. Raises OverloadedError."""
-        own = next((each.service for each in state.services if each.own), "")
+        own = next((service.service for service in state.services if service.own), "")
         introduction = state.name, state.host, state.labels, state.features, own
         if introduction != self._introduction:
             self._introduction, self.is_due = introduction, True
@@ -191,11 +191,13 @@ class ServicesFollower(PollingSubscriber):
                 known.is_due = True
         before, self._uses = self._uses, {}
         try:
-            for each in state.services:
-                name = _shared((each.service, each.own))
-                use = before.pop(name, None) or self._uses.get(name) or self._add(each, problem_of)
+            for service in state.services:
+                name = _shared((service.service, service.own))
+                use = (
+                    before.pop(name, None) or self._uses.get(name) or self._add(service, problem_of)
+                )
                 self._uses[name] = use
-                self._note_applied(use, each, has_stayed=False)
+                self._note_applied(use, service, has_stayed=False)
         finally:
             for use in before.values():
                 use.follow(None)
@@ -274,7 +276,7 @@ class ServicesFollower(PollingSubscriber):
     # --- PollingSubscriber -----------------------------------------------------------------
 
     def topics(self) -> Collection[ServiceKey]:
-        return [each.copy.key for each in self._uses.values() if each.copy and not each.own]
+        return [use.copy.key for use in self._uses.values() if use.copy and not use.own]
 
     def confirmation(self, topic: ServiceKey) -> Confirmation | None:
         uses = self._uses_of(topic)
@@ -284,7 +286,11 @@ class ServicesFollower(PollingSubscriber):
             if use.sent is not None:
                 self.wake_poll()
         found = (use.confirmation(topic) for use in uses)
-        return min(found, key=lambda each: (each.position, not each.usage.rejection), default=None)
+        return min(
+            found,
+            key=lambda confirmation: (confirmation.position, not confirmation.usage.rejection),
+            default=None,
+        )
 
     def close(self) -> None:
         for use in self._uses.values():
@@ -323,10 +329,10 @@ class ServicesFollower(PollingSubscriber):
         if service is None or service.namespace != self._group.namespace:
             return []
         if service.service == EVERY_SERVICE and service != topic:
-            return [each for each in self._uses.values() if each.copy is not None]
+            return [use for use in self._uses.values() if use.copy is not None]
         forms = (False,) if service == topic else (False, True)
         found = (self._uses.get((service.service, own)) for own in forms)
-        return [each for each in found if each and each.copy and each.copy.key == service]
+        return [use for use in found if use and use.copy and use.copy.key == service]
 
     def _step(self, use: _Use) -> tuple[ServiceRendering, ServiceRevision] | None:
         """Return what the program should have of a service, and confirm it if it has that."""

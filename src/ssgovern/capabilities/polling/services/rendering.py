@@ -39,7 +39,7 @@ class Variant(NamedTuple):
     def of(cls, features: Collection[str], *, own: bool) -> Variant:
         """Return the variant for a program with these features."""
         decisive = (FULL, KEYS, DUBBO_LANES, SERVES_HTTP) if own else (FULL, KEYS)
-        return cls(own, frozenset(each for each in decisive if each in features))
+        return cls(own, frozenset(feature for feature in decisive if feature in features))
 
 
 class ServiceRendering:
@@ -108,8 +108,10 @@ class ServiceRendering:
                 break
             if before == tag:
                 encoded = self._encoded
-                instances = b",".join([encoded[each][1] for each in changed if each in encoded])
-                removed = [each for each in changed if each not in encoded]
+                instances = b",".join(
+                    [encoded[instance_id][1] for instance_id in changed if instance_id in encoded]
+                )
+                removed = [instance_id for instance_id in changed if instance_id not in encoded]
                 more = b',"since":%b,"removed":%b' % (to_json(tag), to_json(removed))
                 return self._deltas.setdefault(tag, self._document(self.tag, instances, more))
         return self.whole
@@ -118,15 +120,17 @@ class ServiceRendering:
         """Replace the list, and return the ids of the instances that came, changed or left."""
         before, self._encoded, self._listed = self._encoded, {}, listed
         changed = []
-        for each in listed:
-            known = before.get(each.id)
-            if known is not None and known[0] is each:
-                self._encoded[each.id] = known
-            elif lacks_only_health(each):
-                encoded = _instance(each, FULL in self._variant.features).model_dump_json().encode()
-                self._encoded[each.id] = each, encoded
+        for instance in listed:
+            known = before.get(instance.id)
+            if known is not None and known[0] is instance:
+                self._encoded[instance.id] = known
+            elif lacks_only_health(instance):
+                encoded = (
+                    _instance(instance, FULL in self._variant.features).model_dump_json().encode()
+                )
+                self._encoded[instance.id] = instance, encoded
                 if known is None or known[1] != encoded:
-                    changed.append(each.id)
+                    changed.append(instance.id)
         return changed + sorted(before.keys() - self._encoded.keys())
 
     def _document(self, tag: str, instances: bytes, more: bytes = b"") -> bytes:
@@ -154,7 +158,7 @@ def _rules_for(rules: model.RuleSet, variant: Variant) -> bytes:
         known = (limit for limit in rules.limits if not model.key_names([limit]))
         rules = replace(rules, limits=tuple(known))
     if variant.own:
-        incoming = (each for each in rules.limits if applies_incoming(each, variant.features))
+        incoming = (limit for limit in rules.limits if applies_incoming(limit, variant.features))
         rules = model.RuleSet(lanes=rules.lanes, limits=tuple(incoming))
     return _rules(rules, FULL in variant.features).model_dump_json().encode()
 
@@ -175,9 +179,9 @@ def _instance(instance: Instance, is_full: bool) -> bodies.FollowedInstance:
 def _rules(rules: model.RuleSet, is_full: bool) -> bodies.FollowedRules:
     return bodies.FollowedRules(
         lanes=[*map(_lane, rules.lanes)],
-        switches=[_switch(each, is_full) for each in rules.switches],
-        routes=[_route(each, is_full) for each in rules.routes],
-        calls=[_call(each, is_full) for each in rules.calls],
+        switches=[_switch(switch, is_full) for switch in rules.switches],
+        routes=[_route(route, is_full) for route in rules.routes],
+        calls=[_call(call, is_full) for call in rules.calls],
         limits=[*map(_limit, rules.limits)] if is_full else [],
         breakers=[*map(_breaker, rules.breakers)] if is_full else [],
         full=is_full,
@@ -192,9 +196,12 @@ def _common(rule: model.Rule) -> dict[str, Any]:
 def _lane(rule: model.LaneRule) -> bodies.FollowedLane:
     entrances = [
         bodies.FollowedEntrance(
-            at=[*each.at], match=_match(each.match), share=each.share, sticky=each.sticky
+            at=[*entrance.at],
+            match=_match(entrance.match),
+            share=entrance.share,
+            sticky=entrance.sticky,
         )
-        for each in rule.enter
+        for entrance in rule.enter
     ]
     return bodies.FollowedLane(
         **_common(rule),
@@ -279,7 +286,7 @@ def _route(rule: model.RouteRule, is_full: bool) -> bodies.FollowedRoute:
     return bodies.FollowedRoute(
         **_common(rule),
         match=_match(rule.match),
-        split=[bodies.FollowedSide(to=_conditions(each.to), weight=each.weight) for each in sides],
+        split=[bodies.FollowedSide(to=_conditions(side.to), weight=side.weight) for side in sides],
         sticky=rule.sticky,
         otherwise=rule.otherwise,
         fault=_fault(rule.fault) if is_full and rule.fault else None,

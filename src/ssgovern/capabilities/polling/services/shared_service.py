@@ -161,8 +161,8 @@ class SharedService(SharedCopy):
         assert view is not None, "a loaded copy has subscribed"
         assert pairing is not None, "a loaded copy has subscribed"
         found: dict[ServiceKey, Confirmation | None] = {
-            each.key: None if usage is None else Confirmation(each.position, usage)
-            for each, usage in feed.usages()
+            topic_view.key: None if usage is None else Confirmation(topic_view.position, usage)
+            for topic_view, usage in feed.usages()
         }
         found[self.key] = None if pairing.is_holding_back else Confirmation(view.position)
         before = {} if self._revision is None else self._revision.confirmations
@@ -178,7 +178,7 @@ class SharedService(SharedCopy):
 
     def subscribers_of(self, topic: ServiceKey) -> Iterator[PollingSubscriber]:
         self.revision(is_checked=True)
-        return (each.subscriber for each in self.users if not (each.own and topic == self.key))
+        return (user.subscriber for user in self.users if not (user.own and topic == self.key))
 
     def watches(self) -> list[Watch[Any]]:
         return [*self._list_watches, *self._rule_watches]
@@ -248,18 +248,20 @@ class SharedService(SharedCopy):
         self._wake()
 
     def _on_list(self, instances: tuple[Instance, ...]) -> None:
-        is_urgent = not (self._has_only_grown and any(each.available for each in self._listed))
+        is_urgent = not (
+            self._has_only_grown and any(instance.available for instance in self._listed)
+        )
         self._listed, self._awaits_owners, self._is_outdated = instances, None, True
         # A part of the changes may still be held back, and come with the next call.
         self._has_only_grown = self._view is not None and instances is self._view.instances()
-        for each in self.users if self.is_loaded else ():
-            if not each.own:
-                each.on_change(is_urgent=is_urgent)
+        for user in self.users if self.is_loaded else ():
+            if not user.own:
+                user.on_change(is_urgent=is_urgent)
 
     def _wake(self) -> None:
         self._is_outdated = True
-        for each in self.users if self.is_loaded or self.is_closed else ():
-            each.on_change(is_urgent=True)
+        for user in self.users if self.is_loaded or self.is_closed else ():
+            user.on_change(is_urgent=True)
 
 
 def _is_like(one: ServiceRevision, other: ServiceRevision) -> bool:

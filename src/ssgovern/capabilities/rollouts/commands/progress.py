@@ -99,13 +99,13 @@ async def to_review(registry: Registry, target: Target) -> list[OtherProposal]:
     return [
         OtherProposal(
             "rollout",
-            *each.key,
-            wording.title(each),
-            each.setup.author,
-            f"ss-govern rollout approve {shlex.quote(each.service)}"
-            + place_options(each.key.namespace, each.key.group),
+            *rollout.key,
+            wording.title(rollout),
+            rollout.setup.author,
+            f"ss-govern rollout approve {shlex.quote(rollout.service)}"
+            + place_options(rollout.key.namespace, rollout.key.group),
         )
-        for each in found
+        for rollout in found
     ]
 
 
@@ -153,7 +153,7 @@ def show(target: Target, rollout: Rollout) -> None:
         "your route": wording.hold(rollout),
         "readers": wording.readers(rollout),
     }
-    print_facts({name: each for name, each in facts.items() if each})
+    print_facts({name: fact for name, fact in facts.items() if fact})
     new, old = rollout.tally.summaries()
     sides = (
         (wording.new_name(rollout), rollout.fleet.running_new, new),
@@ -271,7 +271,7 @@ async def _until_over(
         is_usual &= not (rollout.report.problem or rollout.awaits_alarm)
         reason = rollout.wait if is_usual else wording.waiting(rollout)
         if not rollout.is_over and (reason not in said or loop.time() - said_s > _SILENCE_S_MAX):
-            said = {reason, *(each for each in said if is_usual and isinstance(each, Wait))}
+            said = {reason, *(entry for entry in said if is_usual and isinstance(entry, Wait))}
             said_s = loop.time()
             if text := wording.waiting(rollout):
                 if left := wording.time_left(rollout, time.time_ns() // 1_000_000):
@@ -320,11 +320,11 @@ async def _again(client: RolloutClient, number: int) -> Rollout:
                 note(f"cannot read the rollout, and will keep trying: {error.message}", "warn")
             has_failed = True
             continue
-        for each in found:
-            if each.number == number and not (each.is_over or each is newest):
+        for rollout in found:
+            if rollout.number == number and not (rollout.is_over or rollout is newest):
                 raise click.ClickException(f"rollout {newest.number} has replaced rollout {number}")
-            if each.number == number:
-                return each
+            if rollout.number == number:
+                return rollout
         raise click.ClickException(f"rollout {number} is no longer stored: was a backup restored?")
 
 

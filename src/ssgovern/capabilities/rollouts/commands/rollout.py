@@ -236,7 +236,7 @@ async def start(
     from ssgovern.capabilities.rollouts import wording
     from ssgovern.capabilities.rollouts.commands.progress import finish_last, note, until_started
 
-    plan = {name: each for name, each in given.items() if each not in (None, ())}
+    plan = {name: value for name, value in given.items() if value not in (None, ())}
     if ("to" in plan) == ("config" in plan):
         raise click.UsageError("give either --to VERSION or --config ITEM")
     if "to" in plan and file:
@@ -269,9 +269,9 @@ async def start(
 
 async def _report_unchanged(client: RolloutClient, target: Target, item: str, file: str) -> int:
     """Succeed if a rollout has brought this content, as when its job is run again."""
-    for each in await client.listed("history"):
-        if each.plan.config == item and each.state == "done":
-            return await _report(client, target, each, wait=False, script="")
+    for listed_rollout in await client.listed("history"):
+        if listed_rollout.plan.config == item and listed_rollout.state == "done":
+            return await _report(client, target, listed_rollout, wait=False, script="")
     raise click.ClickException(visible(f"{file} is the same as the current version of {item}"))
 
 
@@ -292,9 +292,14 @@ async def _put_on_trial(
     from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT
 
     items, group = registry.configuration, target.group_name
-    for each in await _client(registry, target, "").listed("recent"):
-        if (each.group, each.plan.config) == (group, item) and not each.is_over:
-            raise click.ClickException(visible(f"{item} is being rolled out to {each.service}"))
+    for listed_rollout in await _client(registry, target, "").listed("recent"):
+        if (listed_rollout.group, listed_rollout.plan.config) == (
+            group,
+            item,
+        ) and not listed_rollout.is_over:
+            raise click.ClickException(
+                visible(f"{item} is being rolled out to {listed_rollout.service}")
+            )
     if not file and (trial := await items.trial(item, group=group)):
         note(f"rolling out version {trial.version} of {item}, which is on trial")
         return True

@@ -38,23 +38,27 @@ def _drawn(
     # The judge's baseline may be measured at the callers, so this one comes from the lines' source.
     started_ms = rollout.setup.started_ms - calls.step_ms
     before = [
-        e for each in calls.series for e in each.points if e.calls and e.time_ms <= started_ms
+        e for series in calls.series for e in series.points if e.calls and e.time_ms <= started_ms
     ]
 
     def lines(value: Callable[[CallPoint], float]) -> dict[str, Points]:
         named: dict[str, Points] = {
-            each.name or rollout.service: [(e.time_ms, value(e)) for e in each.points if e.calls]
-            for each in sorted(calls.series, key=lambda each: each.name == rollout.plan.to)
+            series.name or rollout.service: [
+                (e.time_ms, value(e)) for e in series.points if e.calls
+            ]
+            for series in sorted(calls.series, key=lambda series: series.name == rollout.plan.to)
             if rollout.plan.config
-            or each.name in (rollout.plan.to, *rollout.fleet.old_versions[-4:])
+            or series.name in (rollout.plan.to, *rollout.fleet.old_versions[-4:])
         }
         if before:
-            usual = sum(value(each) * each.calls for each in before) / sum(e.calls for e in before)
-            times = sorted({point.time_ms for each in calls.series for point in each.points})
-            named[Text("baseline", "基线").of(language)] = [(each, usual) for each in times]
+            usual = sum(value(point) * point.calls for point in before) / sum(
+                e.calls for e in before
+            )
+            times = sorted({point.time_ms for series in calls.series for point in series.points})
+            named[Text("baseline", "基线").of(language)] = [(time_ms, usual) for time_ms in times]
         return named
 
-    moves = [next(alike) for _, alike in groupby(rollout.events, lambda each: each.percent)][1:]
+    moves = [next(alike) for _, alike in groupby(rollout.events, lambda event: event.percent)][1:]
     marks = [
         ChartMark(e.time_ms, "rollout", wording.change(rollout, e, language), f"{e.percent:g}%")
         for e in moves

@@ -53,11 +53,15 @@ async def overview_part(site: Site, call: ConsoleCall) -> OverviewPart:
         return OverviewPart(notes=[say("why_unchecked", what=say("rollouts_deployments"), why=why)])
     links = [
         (
-            say("rollouts_why_worse", service=each.key.service, new=each.deployments[-1].version),
-            records_of("changes", each.key),
+            say(
+                "rollouts_why_worse",
+                service=deployments.key.service,
+                new=deployments.deployments[-1].version,
+            ),
+            records_of("changes", deployments.key),
         )
-        for each in worse
-        if site.allows(call, "read", each.key)
+        for deployments in worse
+        if site.allows(call, "read", deployments.key)
     ]
     return OverviewPart(bad=reasons(links))
 
@@ -81,7 +85,7 @@ async def verdict_panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Marku
     def is_shown(caller: str) -> bool:
         return site.allows(call, "read", ServiceKey(key.namespace, DEFAULT_GROUP, caller))
 
-    rows = [(each, [*filter(is_shown, each.callers)]) for each in standing.bad]
+    rows = [(deployment, [*filter(is_shown, deployment.callers)]) for deployment in standing.bad]
     values = rows, call.renderer.language, records_of("changes", key)
     return call.renderer.piece("deployment_verdicts", *values)
 
@@ -103,7 +107,7 @@ async def gap_panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
         if lacks_collector(standing):
             text = renderer.say("rollouts_no_collector")
     elif standing.gap:
-        why, remedy = (each.of(renderer.language) for each in standing.gap)
+        why, remedy = (sentence.of(renderer.language) for sentence in standing.gap)
         text = renderer.say("rollouts_no_verdict", why=why, remedy=remedy)
     else:
         return Markup()
@@ -125,11 +129,13 @@ async def _read_standing(site: Site, key: ServiceKey, *, may_count: bool) -> _St
     is_reported = may_count and not any(registered)
     item = item_of(key._replace(group=DEFAULT_GROUP) if is_reported else key, DEPLOYMENTS)
     stored = await DeploymentLedger(site.backend.cluster_client).read(item)
-    newest = {each.version: each for each in stored.deployments} if stored else {}
+    newest = {deployment.version: deployment for deployment in stored.deployments} if stored else {}
     running = (
         e for e in newest.values() if e.version in (reported if e.is_reported else registered)
     )
-    bad = [each for each in running if each.verdict == WORSE or each.callers]
+    bad = [
+        deployment for deployment in running if deployment.verdict == WORSE or deployment.callers
+    ]
     if not may_count:
         return _Standing(bad)
     scope: dict[str, Any] = {"namespace": key.namespace, "since": "1h"}
@@ -144,14 +150,14 @@ async def _registered(site: Site, key: ServiceKey) -> set[str]:
     """Return the versions of the instances. A disabled instance counts as one without a version."""
     registry = await site.backend.cluster_client.registry(key.namespace)
     instances = await registry.get(key.service, group=key.group)
-    return {version_of(each) if each.enabled else "" for each in instances}
+    return {version_of(instance) if instance.enabled else "" for instance in instances}
 
 
 async def _reported(site: Site, key: ServiceKey) -> set[str]:
     """Return the versions of a service's latest calls within the last hour."""
     query = OutcomesQuery(namespace=key.namespace, since="1h", is_versioned=True)
     outcomes = (await _ask(site, key, query)).outcomes
-    last_ms = max((each[0] for each in outcomes), default=0)
+    last_ms = max((outcome[0] for outcome in outcomes), default=0)
     return {version for time_ms, _, version, _, _ in outcomes if time_ms >= last_ms - _LATEST_MS}
 
 

@@ -93,7 +93,11 @@ async def _newest(
     if isinstance(found, SsGovernError):
         return found
     may_read = partial(site.allows, call, "read")
-    return [each.seen_by(may_read) for each in found if reach is None or reach.matches(each.key)]
+    return [
+        rollout.seen_by(may_read)
+        for rollout in found
+        if reach is None or reach.matches(rollout.key)
+    ]
 
 
 def _needs_person(rollout: Rollout) -> bool:
@@ -111,7 +115,7 @@ async def _listing(site: Site, call: ConsoleCall) -> View:
     if isinstance(found, SsGovernError):
         piece = call.renderer.piece("rollout_fault", call.renderer.fault(found))
     else:
-        found.sort(key=lambda each: (each.is_over, not _needs_person(each)))
+        found.sort(key=lambda rollout: (rollout.is_over, not _needs_person(rollout)))
         piece = call.renderer.piece("rollout_list", found, wording, call.renderer.language, "")
     return View({"rollouts": wrapped("rollouts", piece)})
 
@@ -121,14 +125,14 @@ async def _running(site: Site, call: ConsoleCall) -> OverviewPart:
     if isinstance(found, SsGovernError):
         why = call.renderer.fault(found)
         return OverviewPart(notes=[say("why_unchecked", what=say("rollouts"), why=why)])
-    running = [each for each in found if not each.is_over]
+    running = [rollout for rollout in found if not rollout.is_over]
     if not running:
         return OverviewPart()
     waiting = [
-        (say("rollouts_why_waiting", service=each.service), wording.page_of(each.key))
-        for each in filter(_needs_person, running)
+        (say("rollouts_why_waiting", service=rollout.service), wording.page_of(rollout.key))
+        for rollout in filter(_needs_person, running)
     ]
-    running.sort(key=lambda each: not _needs_person(each))
+    running.sort(key=lambda rollout: not _needs_person(rollout))
     values = running[:_RUNNING_MAX], wording, call.renderer.language, "/rollouts?ns=*"
     return OverviewPart(call.renderer.piece("rollout_list", *values), notes=reasons(waiting))
 
@@ -136,9 +140,9 @@ async def _running(site: Site, call: ConsoleCall) -> OverviewPart:
 async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
     found, word = await _newest(site, call), call.renderer.say("rollouts_waits")
     return [
-        ServiceFlag(each.namespace, each.service, word, group=each.group)
-        for each in (() if isinstance(found, SsGovernError) else found)
-        if _needs_person(each)
+        ServiceFlag(rollout.namespace, rollout.service, word, group=rollout.group)
+        for rollout in (() if isinstance(found, SsGovernError) else found)
+        if _needs_person(rollout)
     ]
 
 
@@ -147,12 +151,12 @@ async def _to_approve(site: Site, call: ConsoleCall) -> list[SearchHit]:
     me = "" if call.who is None else call.who.name
     return [
         SearchHit(
-            call.renderer.say("rollouts_to_approve", service=each.service),
-            wording.page_of(each.key),
-            place_of(each.key),
+            call.renderer.say("rollouts_to_approve", service=rollout.service),
+            wording.page_of(rollout.key),
+            place_of(rollout.key),
         )
-        for each in (() if isinstance(found, SsGovernError) else found)
-        if awaits_approval_by(each, me, partial(site.allows, call))
+        for rollout in (() if isinstance(found, SsGovernError) else found)
+        if awaits_approval_by(rollout, me, partial(site.allows, call))
     ]
 
 
@@ -185,7 +189,7 @@ async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
     if rollout is None:
         return Markup()
     age_ms = site.backend.runtime.wall_ms() - rollout.since_ms
-    rights = {each: is_granted(call, f"config-{each}") for each in ("publish", "approve")}
+    rights = {right: is_granted(call, f"config-{right}") for right in ("publish", "approve")}
     values = rollout, wording, call.renderer.language, rights
     if rollout.marks.is_tidy and age_ms > _SHOWN_MS:
         return call.renderer.piece("rollout_kept_out", *values)
@@ -205,7 +209,7 @@ async def _history(site: Site, call: ConsoleCall) -> View:
         if found:
             drawn = await _charts(site, call, found[0])
     pieces = {"rollouts": piece, "rollout-charts": drawn}
-    return View({id_: wrapped(id_, each) for id_, each in pieces.items()})
+    return View({id_: wrapped(id_, markup) for id_, markup in pieces.items()})
 
 
 def _history_key(call: ConsoleCall, key: ServiceKey) -> tuple[object, ...]:
@@ -246,7 +250,7 @@ async def _start(site: Site, call: ConsoleCall) -> Response:
     for name in ("fail_on", "ignore"):
         if name in given:
             fields[name] = [
-                each.strip() for each in re.split("[,，、]", given[name]) if each.strip()
+                part.strip() for part in re.split("[,，、]", given[name]) if part.strip()
             ]
     try:
         if (name := "step_s") in given:
@@ -266,7 +270,10 @@ async def _start(site: Site, call: ConsoleCall) -> Response:
 async def _start_of_item(site: Site, call: ConsoleCall, key: ServiceKey, item: str) -> Response:
     fields: dict[str, object] = {"config": item}
     registry = await site.backend.cluster_client.registry(key.namespace)
-    if sum(each.available for each in await registry.get(key.service, group=key.group)) == 1:
+    if (
+        sum(instance.available for instance in await registry.get(key.service, group=key.group))
+        == 1
+    ):
         fields["steps"] = [LAST]
     asked = bodies.parsed(bodies.RolloutAsk, fields)
     return _told(call, await operations_for(site, call.scope).start(key, asked))

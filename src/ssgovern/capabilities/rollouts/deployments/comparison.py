@@ -46,15 +46,15 @@ class DeploymentComparison:
         self, intervals: Sequence[Interval], instances: int, callers: Sequence[CallerInterval] = ()
     ) -> None:
         """Add complete intervals. `instances` counts those of the new version."""
-        for each in map(_by_routes, intervals) if self.deployment.is_reported else intervals:
-            self.through_ms = each.start_ms + limits.ROLLOUT_INTERVAL_MS
+        for interval in map(_by_routes, intervals) if self.deployment.is_reported else intervals:
+            self.through_ms = interval.start_ms + limits.ROLLOUT_INTERVAL_MS
             if self.through_ms <= self.deployment.started_ms:
-                self._add_before(each)
+                self._add_before(interval)
             elif self.deployment.verdict == model.JUDGING:
-                alike = [e for e in callers if e.start_ms == each.start_ms]
-                self._add_after(each, max(instances, 1), alike)
+                alike = [e for e in callers if e.start_ms == interval.start_ms]
+                self._add_after(interval, max(instances, 1), alike)
             elif self.deployment.may_change:
-                self._add_later(each._replace(old=Calls(), whole=None))
+                self._add_later(interval._replace(old=Calls(), whole=None))
 
     def add_processes(
         self, processes: resources.VersionProcesses, ignored: Sequence[str] = ()
@@ -108,7 +108,7 @@ class DeploymentComparison:
         rollout, deployment = self.rollout, self.deployment
         if rollout.caller_watch:
             deployment.callers = rollout.caller_watch.worse[: limits.DEPLOYMENTS_KEPT_MAX]
-        strike = next((each for each in reversed(rollout.events) if each.sign), None)
+        strike = next((event for event in reversed(rollout.events) if event.sign), None)
         # Without calls after a strike, the team has taken the version back, or callers avoid it.
         if strike and (rollout.state == "reverting" or not rollout.tally.new.calls):
             self._record(model.WORSE, strike)
@@ -119,7 +119,9 @@ class DeploymentComparison:
 
     def _record(self, verdict: str, event: RolloutEvent) -> None:
         self.deployment.verdict, self.deployment.may_change = verdict, verdict != model.WORSE
-        self.deployment.detail = in_both(lambda each: wording.grounds(self.rollout, event, each))
+        self.deployment.detail = in_both(
+            lambda language: wording.grounds(self.rollout, event, language)
+        )
 
 
 def _event(signal: str, detail: str = "") -> RolloutEvent:
@@ -135,6 +137,6 @@ def _by_routes(interval: Interval) -> Interval:
 
     routes = interval.routes.values()
     return interval._replace(
-        new=total(interval.new, [each.new for each in routes]),
-        old=total(interval.old, [each.old for each in routes]),
+        new=total(interval.new, [calls.new for calls in routes]),
+        old=total(interval.old, [calls.old for calls in routes]),
     )

@@ -66,13 +66,13 @@ class DeploymentDriver:
 
     async def run_round(self, items: Iterable[str], *, searches: bool) -> None:
         """Record what was noticed, and read the new counts for the items that are due."""
-        self._due_ms = {each: self._due_ms.get(each, 0) for each in items}
-        self._watches = {each: self._watches.get(each, {}) for each in self._due_ms}
+        self._due_ms = {item: self._due_ms.get(item, 0) for item in items}
+        self._watches = {namespace: self._watches.get(namespace, {}) for namespace in self._due_ms}
         due = [item for item, due_ms in self._due_ms.items() if due_ms <= self._wall_ms()]
         reviews = sorted(filter(self._has_verdicts, due), key=self._due_ms.__getitem__)
-        due = [each for each in due if not self._has_verdicts(each)]
+        due = [namespace for namespace in due if not self._has_verdicts(namespace)]
         due += reviews[: limits.DEPLOYMENTS_REVIEWED_MAX]
-        steps = [partial(self._record), *(partial(self._judge, each) for each in due)]
+        steps = [partial(self._record), *(partial(self._judge, namespace) for namespace in due)]
         if searches:
             steps.insert(0, partial(self._search))
         for step in steps:
@@ -88,7 +88,7 @@ class DeploymentDriver:
 
     def _has_verdicts(self, item: str) -> bool:
         watches = self._watches[item].values()
-        return bool(watches) and all(each.comparison.deployment.may_change for each in watches)
+        return bool(watches) and all(watch.comparison.deployment.may_change for watch in watches)
 
     async def _search(self) -> None:
         self._search_ms = self._wall_ms() + _TURN_MS
@@ -103,9 +103,9 @@ class DeploymentDriver:
     async def _has_versions(self, key: ServiceKey) -> bool:
         """Whether the registry knows the service's versions, in whichever group."""
         registry = await self._cluster.registry(key.namespace)
-        for each in await registry.services(key.service):
-            if each.service == key.service and any(
-                map(version_of, await registry.get(key.service, group=each.key.group))
+        for service in await registry.services(key.service):
+            if service.service == key.service and any(
+                map(version_of, await registry.get(key.service, group=service.key.group))
             ):
                 return True
         return False
@@ -162,7 +162,7 @@ class DeploymentDriver:
         roster.update(instances)
         try:
             if opened_ms == deployment.started_ms:
-                running = sum(each.version == deployment.version for each in instances)
+                running = sum(instance.version == deployment.version for instance in instances)
                 await self._compare(watch.comparison, roster, running, until_ms)
             read = watch.processes.read(watch.comparison.rollout, roster, until_ms)
             watch.comparison.add_processes(await _paced(read), ignored)

@@ -26,9 +26,11 @@ class DeploymentLedger(RecordItems):
         rivals = earlier if deployment.is_reported else earlier[-1:]
         if deployment.verdict == JUDGING and any(_repeats(deployment, e) for e in rivals):
             return
-        by_start = {(each.started_ms, each.version): each for each in (*earlier, deployment)}
-        kept = [by_start[each] for each in sorted(by_start)][-limits.DEPLOYMENTS_KEPT_MAX :]
-        labels = {ACTIVE: "true"} if any(each.is_open for each in kept) else {}
+        by_start = {(entry.started_ms, entry.version): entry for entry in (*earlier, deployment)}
+        kept = [by_start[start] for start in sorted(by_start)][-limits.DEPLOYMENTS_KEPT_MAX :]
+        labels = (
+            {ACTIVE: "true"} if any(kept_deployment.is_open for kept_deployment in kept) else {}
+        )
         if kept[-1].verdict == WORSE:
             labels[WORSE] = "true"
         await self._write(item, Deployments(key=key, deployments=kept), version, labels)
@@ -36,9 +38,9 @@ class DeploymentLedger(RecordItems):
     async def worse_since(self, since_ms: int) -> list[str]:
         """Return the items whose newest deployment has been found worse since then."""
         return [
-            each.name
-            for each in await (await self._items()).items(DEPLOYMENTS)
-            if each.version.published_at_ms >= since_ms and WORSE in each.version.labels
+            item.name
+            for item in await (await self._items()).items(DEPLOYMENTS)
+            if item.version.published_at_ms >= since_ms and WORSE in item.version.labels
         ]
 
 

@@ -23,7 +23,7 @@ def versions_query(namespace: str) -> TopologyQuery:
 def started(namespace: str, graph: CallGraph) -> Iterator[tuple[ServiceKey, Deployment]]:
     """Yield the versions whose first call is recent, and follows the calls of another version."""
     for edge in graph.edges:
-        versions = {each.version: each.first_ms for each in edge.layers if each.version}
+        versions = {layer.version: layer.first_ms for layer in edge.layers if layer.version}
         for version, first_ms in versions.items():
             old = sorted(name for name, its_ms in versions.items() if its_ms < first_ms)
             if old and first_ms >= graph.until_ms - limits.ROLLOUT_BASELINE_MS:

@@ -68,8 +68,8 @@ class RunningVersions:
                 if its.revision != service.revision:
                     if not self._decode(its, service):
                         return started
-                    started += [(key, each) for each in _started(its, now_ms)]
-            for key in [each for each in known if each not in state.services]:
+                    started += [(key, deployment) for deployment in _started(its, now_ms)]
+            for key in [service_key for service_key in known if service_key not in state.services]:
                 if now_ms - known[key].changed_ms > limits.ROLLOUT_BASELINE_MS:
                     del known[key]
             self._revisions[shard] = state.position.revision
@@ -77,14 +77,14 @@ class RunningVersions:
 
     def _decode(self, known: _Known, service: Service) -> bool:
         """Decode the instances that have changed; return whether the budget was enough."""
-        listed = [each.encoded for each in service.instances.values()]
-        for encoded in (each for each in listed if each not in known.decoded):
+        listed = [stored.encoded for stored in service.instances.values()]
+        for encoded in (document for document in listed if document not in known.decoded):
             if not self._budget:
                 return False
             self._budget -= 1
             instance = instance_from_wire(model_pb2.Instance.FromString(encoded))
             known.decoded[encoded] = version_of(instance) if takes_part(instance) else None
-        known.decoded = {each: known.decoded[each] for each in listed}
+        known.decoded = {document: known.decoded[document] for document in listed}
         known.revision = service.revision
         return True
 

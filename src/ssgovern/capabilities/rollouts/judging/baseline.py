@@ -36,14 +36,14 @@ _CALLS_MIN = 20
 _FLOORS = {"failing": 0.05, "slow": 0.2}
 """The share of all calls that is gross harm. For the other signals, it is half."""
 _SIGNALS: dict[SignalName, Signal] = {
-    each.name: each._replace(
-        floors=Floors(baseline=_FLOORS.get(each.name, 0.5)),
+    signal.name: signal._replace(
+        floors=Floors(baseline=_FLOORS.get(signal.name, 0.5)),
         below_floor=signals.FADING,
         grave_calls=0,
         is_per_instance=False,
     )
-    for each in signals.SIGNALS
-    if each.name != "ejected"
+    for signal in signals.SIGNALS
+    if signal.name != "ejected"
 }
 _DOUBT = 3.0
 _BUSIER = 1.5
@@ -60,13 +60,13 @@ def before_change(history: Sequence[Interval], *, is_all: bool) -> list[Interval
     Returns None if earlier intervals are needed, unless `is_all` says that there are none.
     """
     found: list[Interval] = []
-    for each in reversed(history):
-        if each.new.total and len(found) >= _INTERVALS_MIN:
+    for interval in reversed(history):
+        if interval.new.total and len(found) >= _INTERVALS_MIN:
             break
-        if each.new.total:
+        if interval.new.total:
             found.clear()
-        elif found or each.old.total:
-            found.insert(0, each)
+        elif found or interval.old.total:
+            found.insert(0, interval)
         if len(found) == _INTERVALS_MAX:
             break
     else:
@@ -82,8 +82,8 @@ def _since_breakdown(intervals: list[Interval]) -> list[Interval]:
     for length in (2, 6, 18):
         earlier, last = frozen(intervals[:-length]), _sum(intervals[-length:])
         if min(earlier.before.calls, last.calls) >= _CALLS_MIN and any(
-            signals.mean(_evidence(earlier, each, last, length)) >= _DOUBT
-            for each in _SIGNALS.values()
+            signals.mean(_evidence(earlier, signal, last, length)) >= _DOUBT
+            for signal in _SIGNALS.values()
         ):
             return intervals[-length:]
     return intervals
@@ -102,8 +102,8 @@ def frozen(before: Sequence[Interval]) -> Baseline:
 def tally_against(before: Sequence[Interval], from_ms: int) -> Tally:
     """Return a tally that compares the calls from `from_ms` on with these, route by route too."""
     tally = Tally(baseline_until_ms=before[-1].start_ms + limits.ROLLOUT_INTERVAL_MS)
-    for each in before:
-        judge.add(tally, each, Circumstances())
+    for interval in before:
+        judge.add(tally, interval, Circumstances())
     tally.through_ms = max(tally.through_ms, from_ms)
     return tally
 
@@ -119,7 +119,7 @@ def renewed(baseline: Baseline) -> Baseline:
 
 
 def _sum(intervals: Sequence[Interval]) -> CallSum:
-    return CallSum.of(*(each.of_both() for each in intervals))
+    return CallSum.of(*(interval.of_both() for interval in intervals))
 
 
 # --- comparing -----------------------------------------------------------------------------
@@ -148,7 +148,7 @@ def add(baseline: Baseline, interval: Interval, ignored: Collection[str]) -> Non
 
 def is_in_doubt(baseline: Baseline) -> bool:
     """Whether the last intervals look like harm to both versions."""
-    return any(signals.mean(each) >= _DOUBT for each in baseline.scores.values())
+    return any(signals.mean(scores) >= _DOUBT for scores in baseline.scores.values())
 
 
 def add_withdrawn(baseline: Baseline, interval: Interval) -> bool:
@@ -157,7 +157,8 @@ def add_withdrawn(baseline: Baseline, interval: Interval) -> bool:
     baseline.through_ms = interval.start_ms + limits.ROLLOUT_INTERVAL_MS
     signal, whole = _SIGNALS[baseline.harm], CallSum.of(interval.of_both())
     normal, harmful, now = (
-        _share(_side(baseline, signal, each)) for each in (baseline.before, baseline.harmed, whole)
+        _share(_side(baseline, signal, total))
+        for total in (baseline.before, baseline.harmed, whole)
     )
     if now > normal + (harmful - normal) / 4:
         baseline.well_from_ms = baseline.well_calls = 0

@@ -46,22 +46,28 @@ def weigh(rollout: Rollout, seen: Seen) -> Verdict | None:
         callers.restart(watch, rollout.shifted_ms, rollout.percent)
     for interval in seen.callers:
         callers.add(watch, interval)
-    worse = {name: each for name, each in watch.callers.items() if _is_lasting(watch, each)}
+    worse = {
+        name: watched_caller
+        for name, watched_caller in watch.callers.items()
+        if _is_lasting(watch, watched_caller)
+    }
     if not _can_withdraw(rollout):
         # Without an experiment, only the timing links a caller to the new version.
-        watch.worse = [name for name, each in worse.items() if not each.has_deployed]
+        watch.worse = [
+            name for name, watched_caller in worse.items() if not watched_caller.has_deployed
+        ]
         return None
     watch.worse = sorted({*watch.worse, *worse})
     watch.suspects = {
         name: blame
-        for name, each in worse.items()
-        if not each.relief and (blame := _stake(watch, each))
+        for name, watched_caller in worse.items()
+        if not watched_caller.relief and (blame := _stake(watch, watched_caller))
     }
-    for name, each in watch.callers.items():
-        if name not in watch.suspects and _is_faintly_worse(watch, each):
-            watch.suspects[name], worse[name] = _WITH_SHIFT, each
-            each.calls, each.failed, _ = each.steady
-            each.worse_from_ms = watch.shifted_ms
+    for name, watched_caller in watch.callers.items():
+        if name not in watch.suspects and _is_faintly_worse(watch, watched_caller):
+            watch.suspects[name], worse[name] = _WITH_SHIFT, watched_caller
+            watched_caller.calls, watched_caller.failed, _ = watched_caller.steady
+            watched_caller.worse_from_ms = watch.shifted_ms
     if not watch.suspects:
         return None
     watch.withdrawals += 1

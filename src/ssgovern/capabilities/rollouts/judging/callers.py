@@ -133,11 +133,15 @@ class CallerWatch(Record):
 def frozen(history: Sequence[CallerInterval]) -> CallerWatch:
     """Return the baselines of the callers that have received enough calls."""
     watch = CallerWatch()
-    for name in sorted({name for each in history for name in each.calls}):
-        newest_first = [each.calls[name] for each in reversed(history) if name in each.calls]
+    for name in sorted({name for interval in history for name in interval.calls}):
+        newest_first = [
+            interval.calls[name] for interval in reversed(history) if name in interval.calls
+        ]
         spells = [
             _sum(
-                calls for each in newest_first[n : n + _SPELL_INTERVALS] for calls in each.values()
+                calls
+                for interval in newest_first[n : n + _SPELL_INTERVALS]
+                for calls in interval.values()
             )
             for n in range(0, len(newest_first), _SPELL_INTERVALS)
         ]
@@ -145,15 +149,15 @@ def frozen(history: Sequence[CallerInterval]) -> CallerWatch:
             continue
         median = sorted(map(_share, spells))[(len(spells) - 1) // 2]
         bursts = [
-            each for each in spells if signals.mean(_evidence(each, median)) >= signals.STRIKE
+            calls for calls in spells if signals.mean(_evidence(calls, median)) >= signals.STRIKE
         ]
-        intervals = [_sum(each.values()) for each in newest_first]
+        intervals = [_sum(interval.values()) for interval in newest_first]
         # A spell can hide a short burst, which would then hide faint harm.
-        calm = _sum(each for each in intervals if not _is_burst(each, median + _TOLERATED))
+        calm = _sum(calls for calls in intervals if not _is_burst(calls, median + _TOLERATED))
         watch.callers[name] = WatchedCaller(
-            usual=_share(_sum(each for each in spells if each not in bursts)),
+            usual=_share(_sum(calls for calls in spells if calls not in bursts)),
             calm=(calm.total, _share(calm)),
-            version=max((each.total, version) for version, each in newest_first[0].items())[1],
+            version=max((calls.total, version) for version, calls in newest_first[0].items())[1],
             is_noisy=bool(bursts),
             # A hotfix must be judged by the breakdown that it is to end.
             outage=_share(spells[0]) if spells[0] in bursts else 0.0,
@@ -163,9 +167,9 @@ def frozen(history: Sequence[CallerInterval]) -> CallerWatch:
 
 def restart(watch: CallerWatch, shifted_ms: int, percent: float) -> None:
     """Drop the evidence from before a change of the share. Only a retry keeps the blame."""
-    for each in watch.callers.values():
-        each.scores, each.well_calls, each.steady = [], 0, (0, 0, 0)
-        each.blame = each.blame if percent == watch.percent else 0
+    for caller in watch.callers.values():
+        caller.scores, caller.well_calls, caller.steady = [], 0, (0, 0, 0)
+        caller.blame = caller.blame if percent == watch.percent else 0
     watch.shifted_ms, watch.percent = shifted_ms, percent
 
 
@@ -206,12 +210,12 @@ def _add_calls(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:
     if not caller.scores:
         caller.worse_from_ms = caller.calls = caller.failed = caller.relief_from_ms = 0
         caller.relief = 0
-    evidence = [min(each, _EVIDENCE_MAX) for each in _evidence(calls, caller.normal)]
+    evidence = [min(score, _EVIDENCE_MAX) for score in _evidence(calls, caller.normal)]
     scores = signals.scored(caller.scores or signals.NO_EVIDENCE, evidence)
     if max(scores) <= 1:
         caller.scores, caller.well_calls = [], caller.well_calls + calls.total
         return
-    caller.scores = [round(min(each, _SCORE_MAX), 2) for each in scores]
+    caller.scores = [round(min(score, _SCORE_MAX), 2) for score in scores]
     caller.worse_from_ms = caller.worse_from_ms or start_ms
     caller.calls += calls.total
     caller.failed += calls.failed
@@ -233,7 +237,7 @@ def _is_burst(calls: Calls, failing: float) -> bool:
 
 def _add_relief(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:
     """Add calls to the evidence that a worse caller is back at its baseline."""
-    well, worse = (min(max(each, 0.005), 0.995) for each in (caller.normal, caller.share))
+    well, worse = (min(max(share, 0.005), 0.995) for share in (caller.normal, caller.share))
     gain = calls.failed * math.log(well / worse)
     gain += (calls.total - calls.failed) * math.log((1 - well) / (1 - worse))
     caller.relief = round(max(0.0, caller.relief + min(gain, _RELIEF)), 2)
@@ -251,10 +255,10 @@ def _evidence(calls: Calls, usual: float) -> signals.Evidence:
     """Return likelihood ratios. A release adds to a caller's failures, whatever their number."""
     sound, good = (1 - usual) * (1 - _TOLERATED), calls.total - calls.failed
     logarithms = (
-        calls.failed * math.log1p(each * sound / (1 - sound)) + good * math.log1p(-each)
-        for each in _GUESSES
+        calls.failed * math.log1p(guess * sound / (1 - sound)) + good * math.log1p(-guess)
+        for guess in _GUESSES
     )
-    return [math.exp(min(each, math.log(_SCORE_MAX))) for each in logarithms]
+    return [math.exp(min(logarithm, math.log(_SCORE_MAX))) for logarithm in logarithms]
 
 
 def _sum(some: Iterable[Calls]) -> Calls:

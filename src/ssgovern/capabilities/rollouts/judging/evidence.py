@@ -40,7 +40,7 @@ def note(rollout: Rollout, seen: Seen) -> None:
     rollout.caller_watch = rollout.caller_watch or seen.caller_baselines
     if seen.critical is not None:
         rollout.evidence = rollout.evidence._replace(critical=seen.critical)
-    if any(each.is_proxied for each in (*(seen.counts or ()), *(seen.before or ()))):
+    if any(interval.is_proxied for interval in (*(seen.counts or ()), *(seen.before or ()))):
         rollout.evidence = rollout.evidence._replace(is_proxied=True)
 
 
@@ -135,8 +135,8 @@ def _add_counts(
 def has_incoming_calls(interval: Interval) -> bool:
     """Whether callers called either version. A job from a queue is no such call."""
     return any(
-        each.total > each.count("jobs") or each.count("waiting") or each.count("ejected")
-        for each in (interval.new, interval.old)
+        calls.total > calls.count("jobs") or calls.count("waiting") or calls.count("ejected")
+        for calls in (interval.new, interval.old)
     )
 
 
@@ -155,9 +155,9 @@ def circumstances(rollout: Rollout) -> Circumstances:
     plan = rollout.plan
     # A few sticky users, or a balancer's hash, may all choose the old version.
     is_drawn = rollout.percent == ALL or not (rollout.sticky or plan.config)
-    has_slow_callers = any(each.kind == "callers" for each in rollout.setup.warnings)
+    has_slow_callers = any(warning.kind == "callers" for warning in rollout.setup.warnings)
     has_steps = bool(plan.config) or splits_traffic(plan.steps)
-    was_withdrawn = any(each.sign == "slow" for each in rollout.events)
+    was_withdrawn = any(event.sign == "slow" for event in rollout.events)
     return Circumstances(
         new_instances=rollout.fleet.running_new or 1,
         old_instances=rollout.fleet.running_old or rollout.fleet.old_instances or 1,
@@ -170,7 +170,7 @@ def circumstances(rollout: Rollout) -> Circumstances:
         was_side_by_side=has_steps and not rollout.is_alone,
         step_ms=None if rollout.is_alone else rollout.tally.through_ms - rollout.shifted_ms,
         trend_calls=min(WARM_UP_CALLS, 2 * plan.calls),
-        is_first_share=all(each.percent in (0, rollout.percent) for each in rollout.events),
+        is_first_share=all(event.percent in (0, rollout.percent) for event in rollout.events),
         was_slow=was_withdrawn and rollout.strikes > 0,
         was_withdrawn=was_withdrawn,
     )
@@ -182,7 +182,7 @@ def _excused(rollout: Rollout, tally: Tally, end_ms: int) -> list[SignalName]:
         # A worker takes jobs while a person is asked, although it has no share yet.
         if rollout.evidence.is_worker and rollout.state == "held":
             return ["silent"]
-        return ["silent", *(each.name for each in SIGNALS if not each.is_outcome)]
+        return ["silent", *(signal.name for signal in SIGNALS if not signal.is_outcome)]
     excused: list[SignalName] = []
     is_early = rollout.shifted_ms < end_ms <= rollout.shifted_ms + 500 * rollout.plan.step_s
     if is_early or tally.warming_calls < min(_FIRST_CALLS, rollout.plan.calls / 2):
@@ -191,7 +191,7 @@ def _excused(rollout: Rollout, tally: Tally, end_ms: int) -> list[SignalName]:
     is_starting = rollout.state == "preparing" and rollout.fleet.running_new < rollout.wanted_new
     if is_starting or end_ms <= rollout.shifted_ms:
         # Every version logs some errors while it starts, but only the new one starts now.
-        excused += [each.name for each in SIGNALS if each.is_normal_at_start]
+        excused += [signal.name for signal in SIGNALS if signal.is_normal_at_start]
     return excused
 
 
@@ -221,13 +221,13 @@ def _weigh_service(rollout: Rollout, seen: Seen) -> Verdict | None:
 
 def _weigh_readers(rollout: Rollout, seen: Seen) -> Verdict | None:
     """Look for harm to the other services that read the item."""
-    if uncalled := {name for name, each in seen.readers.items() if not each.before.calls}:
+    if uncalled := {name for name, reader in seen.readers.items() if not reader.before.calls}:
         unwatched = sorted({*rollout.evidence.unwatched, *uncalled})
         rollout.evidence = rollout.evidence._replace(unwatched=unwatched)
-    for name, each in sorted(seen.readers.items()):
-        if each.harm:
+    for name, reader in sorted(seen.readers.items()):
+        if reader.harm:
             # Somebody who may see this rollout may have no right to the reader's counts.
-            return Verdict("strike", each.harm, reader=name)
+            return Verdict("strike", reader.harm, reader=name)
     return None
 
 
@@ -248,7 +248,7 @@ def weigh_recovery(rollout: Rollout, whole: Baseline, seen: Seen) -> Wait:
 
 def _complete(seen: Seen, from_ms: int) -> list[Interval]:
     last_ms = seen.now_ms - limits.ROLLOUT_LAG_MS - limits.ROLLOUT_INTERVAL_MS
-    return [each for each in seen.counts or () if from_ms <= each.start_ms <= last_ms]
+    return [interval for interval in seen.counts or () if from_ms <= interval.start_ms <= last_ms]
 
 
 # --- what the transitions ask for ----------------------------------------------------------

@@ -87,7 +87,7 @@ def lacks_readers(rollout: Rollout, seen: Seen) -> Wait | None:
     watched_ms = rollout.shifted_ms + 1000 * rollout.plan.watch_s
     if rollout.percent != ALL or rollout.tally.through_ms < watched_ms:
         return None
-    for each in map(seen.readers.get, rollout.setup.readers):
-        if each is None or each.through_ms < watched_ms or baseline.is_in_doubt(each):
+    for reader in map(seen.readers.get, rollout.setup.readers):
+        if reader is None or reader.through_ms < watched_ms or baseline.is_in_doubt(reader):
             return Wait(WaitKind.READERS)
     return None

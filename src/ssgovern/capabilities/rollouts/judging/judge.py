@@ -81,8 +81,12 @@ def is_calm(tally: Tally, enough: int, but_for: Collection[SignalName] = ()) -> 
 
     A score does not fall while neither version has a bad event.
     """
-    scores = (tally.scores_of(each.name) for each in signals.SIGNALS if each.name not in but_for)
-    return tally.calm_calls >= enough or all(signals.mean(each) < signals.CALM for each in scores)
+    scores = (
+        tally.scores_of(signal.name) for signal in signals.SIGNALS if signal.name not in but_for
+    )
+    return tally.calm_calls >= enough or all(
+        signals.mean(scores_of_signal) < signals.CALM for scores_of_signal in scores
+    )
 
 
 def is_idle(tally: Tally) -> bool:
@@ -179,7 +183,7 @@ def _count_slow(
         warm_up.add(tally, warm_up.TOTALS, new.timed, slow)
     if usual.timed >= _LATENCY_CALLS_MIN and "slow" not in given.ignored:
         limit_ms = (SLOW_WHILE_COLD if given.is_cold(tally) else SLOW).limit_ms(usual)
-        new.slow, old.slow = (slower_than(limit_ms, each.latencies) for each in (new, old))
+        new.slow, old.slow = (slower_than(limit_ms, total.latencies) for total in (new, old))
         tally.new.slow += new.slow
         before = tally.old.slow + old.slow
         tally.old.slow = slower_than(limit_ms, tally.old.latencies) if is_baseline else before

@@ -62,11 +62,11 @@ def first_finding(processes: VersionProcesses, ignored: Collection[str]) -> tupl
         if signal.name in ignored or not any(olds):
             continue
         # The upper quartile leaves out both a spike and the time without traffic.
-        usual = max(each[3 * len(each) // 4] for each in olds if each)
-        for each in processes.new:
-            if (series := each.series.get(signal.name)) and signal.test(series, usual, each):
+        usual = max(old_values[3 * len(old_values) // 4] for old_values in olds if old_values)
+        for figures in processes.new:
+            if (series := figures.series.get(signal.name)) and signal.test(series, usual, figures):
                 values = map(signal.shown, (usual, series[-1][1]))
-                return signal.name, f"{' -> '.join(values)}, {each.instance}"
+                return signal.name, f"{' -> '.join(values)}, {figures.instance}"
     return None
 
 

@@ -92,7 +92,7 @@ def weigh(tally: Tally, given: Circumstances) -> Strike | None:
     """Lower the scores that a warm-up excuses; return a strike if another is high enough."""
     # Each route is one more chance of a false strike, so the score needed grows with their number.
     needed = signals.STRIKE * max(1, len(tally.routes) - 1)
-    for key, signal, score in sorted(_scores(tally), key=lambda each: -each[2]):
+    for key, signal, score in sorted(_scores(tally), key=lambda entry: -entry[2]):
         if score >= needed and signal == "slow" and warm_up.is_excused(tally, key, given):
             warm_up.note_excuse(tally, given)
             scores = tally.routes[key].scores
@@ -116,7 +116,9 @@ def in_doubt(tally: Tally, enough: int, but_for: Collection[SignalName] = ()) ->
     for key, signal, score in _scores(tally):
         since = tally.warming_calls - tally.routes[key].risen_at
         if score >= signals.CALM and since < _DOUBT_STEPS * enough and signal not in but_for:
-            unseen = (k for k, each in tally.routes.items() if each.due >= 1 and not each.new.calls)
+            unseen = (
+                k for k, route in tally.routes.items() if route.due >= 1 and not route.new.calls
+            )
             if blamed := key or next(unseen, ""):
                 return blamed
     return ""
@@ -129,9 +131,9 @@ def missing(tally: Tally) -> list[str]:
     """
     clearly = math.sqrt(3 + math.log(len(tally.routes) or 1))
     lacking = {
-        key: (each.due - each.new.calls) / math.sqrt(each.due)
-        for key, each in tally.routes.items()
-        if key and each.due
+        key: (route.due - route.new.calls) / math.sqrt(route.due)
+        for key, route in tally.routes.items()
+        if key and route.due
     }
     return sorted((key for key in lacking if lacking[key] >= clearly), key=lambda k: -lacking[k])
 
@@ -183,7 +185,7 @@ def _add_old_calls(
     tally: Tally, rows: Mapping[str, RouteCalls], limits_ms: Mapping[str, float], ratio: float
 ) -> dict[str, float]:
     """Add the old version's calls. Return, by signal, its share of bad calls beyond the usual."""
-    beyond, total = {each.name: 0.0 for each in signals.OUTCOMES}, 0
+    beyond, total = {outcome_signal.name: 0.0 for outcome_signal in signals.OUTCOMES}, 0
     for key, calls in rows.items():
         if not calls.old.total:
             continue
@@ -232,6 +234,6 @@ def _score(tally: Tally, route: RouteSum, signal: Signal, now: CallSum, odds: fl
     evidence = signal.capped(evidence, is_baseline=bool(tally.baseline_until_ms))
     scores = signals.scored(route.scores.pop(signal.name, signals.NO_EVIDENCE), evidence)
     if max(scores) > 1:
-        route.scores[signal.name] = [round(min(each, _SCORE_MAX), 2) for each in scores]
+        route.scores[signal.name] = [round(min(score, _SCORE_MAX), 2) for score in scores]
     if max(evidence) > 1 and max(scores) < _SCORE_MAX:
         route.risen_at = tally.warming_calls

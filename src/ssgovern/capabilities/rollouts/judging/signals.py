@@ -113,7 +113,7 @@ class Signal(NamedTuple):
     def capped(self, evidence: Evidence, *, is_baseline: bool) -> Evidence:
         """Limit the evidence of one interval, so that a hiccup cannot decide."""
         most = _BASELINE_EVIDENCE_MAX if is_baseline else self.evidence_max
-        return [min(each, most) for each in evidence]
+        return [min(amount, most) for amount in evidence]
 
     def odds(self, new: Side, old: Side) -> float:
         """Return the tolerated ratio of the new version's events to the old version's."""
@@ -134,17 +134,19 @@ def likelihoods(hits: float, misses: float, odds: float) -> Evidence:
         hits * math.log(worse) - (hits + misses) * math.log((1 + worse * odds) / (1 + odds))
         for worse in GUESSES
     )
-    return [math.exp(max(-_EXPONENT_MAX, min(each, _EXPONENT_MAX))) for each in logarithms]
+    return [
+        math.exp(max(-_EXPONENT_MAX, min(logarithm, _EXPONENT_MAX))) for logarithm in logarithms
+    ]
 
 
 def scored(scores: list[float], evidence: Evidence) -> list[float]:
     """Multiply scores by evidence. They restart from 1, so a late fault is found as fast."""
-    return [max(score, 1.0) * each for score, each in zip(scores, evidence, strict=True)]
+    return [max(score, 1.0) * amount for score, amount in zip(scores, evidence, strict=True)]
 
 
 def kept_below(scores: list[float], strike: float) -> list[float]:
     """Lower scores so that they remain a doubt, and strike only with further evidence."""
-    return [min(each, strike / 2) for each in scores]
+    return [min(score, strike / 2) for score in scores]
 
 
 def at_most(events: float) -> float:
@@ -168,7 +170,7 @@ def _more_than_its_share(signal: Signal, seen: Comparison) -> Evidence | None:
     misses += signal.tolerated * seen.traded * new.calls / odds
     evidence = likelihoods(new.bad, misses, odds)
     if new.bad < signal.floors[seen.is_baseline * (1 + seen.was_side_by_side)] * new.calls:
-        return [min(each, signal.below_floor) for each in evidence]
+        return [min(amount, signal.below_floor) for amount in evidence]
     is_grave = signal.grave_calls and new.bad >= max(signal.grave_calls, new.calls / 2)
     if is_grave and mean(evidence) > STRIKE:
         return evidence
@@ -185,7 +187,9 @@ def _instead_of_answers(signal: Signal, seen: Comparison) -> Evidence | None:
         return [FADING] * len(GUESSES)
     # This is the inverse of the chance that none of the expected answers came.
     absence = math.exp(min(expected, _EXPONENT_MAX)) if others <= 0 else 0.0
-    return signal.capped([max(each, absence) for each in evidence], is_baseline=seen.is_baseline)
+    return signal.capped(
+        [max(amount, absence) for amount in evidence], is_baseline=seen.is_baseline
+    )
 
 
 def _more_per_instance(signal: Signal, seen: Comparison) -> Evidence:
@@ -268,13 +272,13 @@ SIGNALS = (
     ),
 )
 """The first that strikes is named. `silent` has no events to compare; see `judge`."""
-OUTCOMES = tuple(each for each in SIGNALS if each.is_outcome)
+OUTCOMES = tuple(signal for signal in SIGNALS if signal.is_outcome)
 COUNTED = {
     e.name: e.counted for e in sorted(SIGNALS, key=lambda e: e.name == "ejected") if e.counted
 }
 """The signals that collectors count besides the calls, in the order in which they are shown."""
 FINDINGS: dict[str, Text] = {
-    **{each.name: each.finding for each in SIGNALS},
+    **{signal.name: signal.finding for signal in SIGNALS},
     "silent": Text(
         "{new} receives calls, but no completed call was reported",
         "{new} 收到了调用，但没有上报任何已完成的调用",

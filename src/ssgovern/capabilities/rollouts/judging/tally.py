@@ -73,8 +73,8 @@ class CallSum:
     def of(cls, *some: Calls) -> CallSum:
         """Return the sum of some intervals."""
         found = cls()
-        for each in some:
-            found.add(each)
+        for calls in some:
+            found.add(calls)
         return found
 
     def add(self, calls: Calls) -> None:

@@ -26,7 +26,7 @@ _ALONE_MS = 2 * limits.ROLLOUT_INTERVAL_MS
 
 def had_share(rollout: Rollout) -> bool:
     """Whether the rollout has given the new version calls beside the old one."""
-    return any(each.state == "shifting" for each in rollout.events)
+    return any(event.state == "shifting" for event in rollout.events)
 
 
 def time_replacement(rollout: Rollout, now_ms: int) -> None:
@@ -53,7 +53,7 @@ def go_alone(rollout: Rollout, now_ms: int) -> None:
 def proceed_alone(rollout: Rollout, seen: Seen) -> None:
     """Callers use the new version anyway, and only the time before can judge it."""
     now_ms, plan = seen.now_ms, rollout.plan
-    is_forced = not plan.watch_s and any(each.cause == "promoted" for each in rollout.events)
+    is_forced = not plan.watch_s and any(event.cause == "promoted" for event in rollout.events)
     if rollout.state == "starting" and seen.behind is not None:
         rollout.wait = seen.behind
     elif rollout.state == "starting":

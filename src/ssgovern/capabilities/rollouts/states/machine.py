@@ -61,7 +61,9 @@ def begin(rollout: Rollout, now_ms: int, by: str, cause: Cause = "") -> None:
     fleet, rivals = rollout.fleet, (rollout.plan.to, *rollout.fleet.old_versions)
     has_old = fleet.old_versions or rollout.plan.config
     rollout.fleet = fleet._replace(wanted_old=fleet.old_instances if has_old else 0)
-    kept_out = [each for each in rollout.marks.kept_out if each not in rivals]
+    kept_out = [
+        kept_version for kept_version in rollout.marks.kept_out if kept_version not in rivals
+    ]
     rollout.marks = rollout.marks._replace(kept_out=kept_out)
     evidence.begin_try(rollout, now_ms)
     enter(rollout, Transition.BEGIN, now_ms, cause, by=by)
@@ -193,7 +195,7 @@ def admit(rollout: Rollout, version: str) -> None:
     losers = rollout.fleet.old_versions if rollout.state == "done" else [rollout.plan.to]
     marks, hold = rollout.marks, rollout.hold
     rollout.marks = marks._replace(
-        kept_out=[each for each in out if each != version],
+        kept_out=[kept_version for kept_version in out if kept_version != version],
         admitted=[*marks.admitted, version],
         takeover=hold.holding([*hold.holds, version]) if hold else marks.takeover,
         is_tidy=marks.is_tidy or version in losers,
@@ -302,7 +304,7 @@ def _take_step(rollout: Rollout, step: Step, now_ms: int) -> None:
 def _is_retry(rollout: Rollout) -> bool:
     """Whether the next shift only repeats a share. The first try's alarm must not delay that."""
     step = rollout.plan.steps[rollout.step]
-    return not rollout.percent and any(Share(each.percent) == step for each in rollout.events)
+    return not rollout.percent and any(Share(event.percent) == step for event in rollout.events)
 
 
 def _pause(rollout: Rollout, seen: Seen) -> None:

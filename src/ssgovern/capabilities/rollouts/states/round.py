@@ -115,20 +115,20 @@ class Round:
 
 def _note_dubbo_ports(rollout: Rollout, read: RoundInput) -> None:
     new, old = (
-        any(is_of_dubbo(each.metadata) for each in side) if side else None
+        any(is_of_dubbo(instance.metadata) for instance in side) if side else None
         for side in steering.sides_of(rollout, read.instances)
     )
     found = {
         DOUBTFUL_PORTS: read.doubtful_ports,
         "no-provider": rollout.plan.to if old and new is False else "",
     }
-    kept = {kind: each for kind, each in rollout.report.cautions.items() if kind not in found}
+    kept = {kind: caution for kind, caution in rollout.report.cautions.items() if kind not in found}
     added = {kind: detail for kind, detail in found.items() if detail}
     rollout.report = rollout.report._replace(cautions=kept | added)
 
 
 def _note_cautions(rollout: Rollout, seen: Seen) -> None:
-    if any(each.whole for each in seen.counts or ()):
+    if any(interval.whole for interval in seen.counts or ()):
         rollout.caution("apportioned")
     if seen.caller_caution:
         rollout.caution(seen.caller_caution)

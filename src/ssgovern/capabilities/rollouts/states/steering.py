@@ -60,19 +60,21 @@ def takes_part(instance: Instance) -> bool:
 def serving(rollout: Rollout, instances: Sequence[Instance]) -> list[Instance]:
     """Return the healthy instances that take part, disregarding the rollout's own marks."""
     return [
-        each
-        for each in instances
-        if each.status is Status.UP
-        and each.healthy
-        and (each.enabled or each.id in rollout.marks.disabled)
-        and (each.weight > 0 or each.id in rollout.marks.weights)
-        and takes_part(each)
+        instance
+        for instance in instances
+        if instance.status is Status.UP
+        and instance.healthy
+        and (instance.enabled or instance.id in rollout.marks.disabled)
+        and (instance.weight > 0 or instance.id in rollout.marks.weights)
+        and takes_part(instance)
     ]
 
 
 def item_readers(instances: Sequence[Instance]) -> list[Instance]:
     """Return one instance of each process: its Dubbo port only if there are no other ports."""
-    return [each for each in instances if not is_of_dubbo(each.metadata)] or [*instances]
+    return [instance for instance in instances if not is_of_dubbo(instance.metadata)] or [
+        *instances
+    ]
 
 
 def sides_of(rollout: Rollout, instances: Sequence[Instance]) -> Sides:
@@ -80,17 +82,21 @@ def sides_of(rollout: Rollout, instances: Sequence[Instance]) -> Sides:
     found = serving(rollout, instances)
     if rollout.plan.config:
         found = item_readers(found)
-        new = [each for each in found if rollout.percent == ALL or each.id in rollout.marks.cohort]
-        return Sides(new, [each for each in found if each not in new])
+        new = [
+            instance
+            for instance in found
+            if rollout.percent == ALL or instance.id in rollout.marks.cohort
+        ]
+        return Sides(new, [instance for instance in found if instance not in new])
     return Sides(
-        [each for each in found if each.version == rollout.plan.to],
-        [each for each in found if each.version in rollout.fleet.old_versions],
+        [instance for instance in found if instance.version == rollout.plan.to],
+        [instance for instance in found if instance.version in rollout.fleet.old_versions],
     )
 
 
 def note_old_versions(rollout: Rollout, instances: Sequence[Instance]) -> None:
     """Record the versions that are listed, in a rollout that began without a healthy old one."""
-    listed = {each.version for each in instances if takes_part(each)}
+    listed = {instance.version for instance in instances if takes_part(instance)}
     old = {*rollout.fleet.old_versions} | (listed - {rollout.plan.to, *rollout.marks.kept_out})
     rollout.fleet = rollout.fleet._replace(old_versions=sorted(old))
 
@@ -125,23 +131,23 @@ def plan_marks(rollout: Rollout, instances: Sequence[Instance]) -> list[Mark]:
     marks = _plan_switches(rollout, instances, sides)
     if rollout.state != "proposed":
         marks += _plan_weights(rollout, instances, sides)
-    return sorted(marks, key=lambda each: each.enabled is False)
+    return sorted(marks, key=lambda mark: mark.enabled is False)
 
 
 def _plan_switches(rollout: Rollout, instances: Sequence[Instance], sides: Sides) -> list[Mark]:
     is_enabled = _switches_of_sides(rollout, sides) | _switches_of_others(rollout, instances)
     before, disabled, marks = rollout.marks.disabled, {}, []
-    for each in instances:
-        if each.enabled and is_enabled.get(each.id) is False:
-            disabled[each.id] = each.version
-            marks.append(Mark(each, enabled=False))
-        elif not each.enabled and each.id in before:
-            disabled[each.id] = before[each.id]
-            is_replaced = each.version != before[each.id]
-            if is_enabled.get(each.id, is_replaced or not takes_part(each)):
-                marks.append(Mark(each, enabled=True))
+    for instance in instances:
+        if instance.enabled and is_enabled.get(instance.id) is False:
+            disabled[instance.id] = instance.version
+            marks.append(Mark(instance, enabled=False))
+        elif not instance.enabled and instance.id in before:
+            disabled[instance.id] = before[instance.id]
+            is_replaced = instance.version != before[instance.id]
+            if is_enabled.get(instance.id, is_replaced or not takes_part(instance)):
+                marks.append(Mark(instance, enabled=True))
             else:
-                disabled[each.id] = each.version
+                disabled[instance.id] = instance.version
     rollout.marks = rollout.marks._replace(disabled=disabled)
     return marks
 
@@ -156,38 +162,40 @@ def _switches_of_sides(rollout: Rollout, sides: Sides) -> dict[str, bool]:
     if not on or (state not in PROMOTED and (rollout.percent or state == "held")):
         off, on = [], [*on, *off]
     off = off if state in ("withdrawn", "reverting", "retiring") else []
-    return {each.id: True for each in on} | {each.id: False for each in off}
+    return {instance.id: True for instance in on} | {instance.id: False for instance in off}
 
 
 def _switches_of_others(rollout: Rollout, instances: Sequence[Instance]) -> dict[str, bool]:
     """Return the same for the versions that are kept out or have just been admitted."""
     admitted, kept_out = rollout.marks.admitted, rollout.marks.kept_out
-    healthy = {each.version for each in serving(rollout, instances)}
+    healthy = {instance.version for instance in serving(rollout, instances)}
     # As a last resort, the version that served before is better than one that was rolled back.
     resort = healthy.intersection(rollout.fleet.old_versions) or {*kept_out}
     needed = resort if healthy.issubset(kept_out) else set()
     switches = dict.fromkeys(admitted, True) | {version: version in needed for version in kept_out}
     # An instance is disabled before it is healthy, so that no caller finds it in between.
-    known = (each for each in instances if takes_part(each) and each.version in switches)
-    return {each.id: switches[each.version] for each in known}
+    known = (
+        instance for instance in instances if takes_part(instance) and instance.version in switches
+    )
+    return {instance.id: switches[instance.version] for instance in known}
 
 
 def _plan_weights(rollout: Rollout, instances: Sequence[Instance], sides: Sides) -> list[Mark]:
     is_weighing = rollout.plan.by == "weights" and sides.old and rollout.state != "held"
     # A loser keeps its weight of 0 until it is disabled.
     is_weighing = is_weighing and rollout.state not in (*PROMOTED, "rolled-back")
-    weighed = {each.id for each in sides.new} if is_weighing else set()
+    weighed = {instance.id for instance in sides.new} if is_weighing else set()
     percent = min(rollout.percent, _WEIGHED_PERCENT_MAX)
-    total = sum(each.weight for each in sides.old) * percent / (ALL - percent)
+    total = sum(instance.weight for instance in sides.old) * percent / (ALL - percent)
     weight = min(round(total / (len(weighed) or 1), 2), core_limits.WEIGHT_MAX)
     before, weights, marks = rollout.marks.weights, {}, []
-    for each in instances:
-        own = before.get(each.id, each.weight)
-        wanted = weight if each.id in weighed else own
-        if each.id in weighed or each.weight != own:
-            weights[each.id] = own
-        if each.weight != wanted:
-            marks.append(Mark(each, weight=wanted))
+    for instance in instances:
+        own = before.get(instance.id, instance.weight)
+        wanted = weight if instance.id in weighed else own
+        if instance.id in weighed or instance.weight != own:
+            weights[instance.id] = own
+        if instance.weight != wanted:
+            marks.append(Mark(instance, weight=wanted))
     rollout.marks = rollout.marks._replace(weights=weights)
     return marks
 
@@ -238,7 +246,7 @@ def _rules(rollout: Rollout, *, has_losers: bool) -> list[dict[str, object]]:
         # Exclude the loser, so that a third version gets traffic while the rule lasts.
         return [{"name": "not the old version", "to": {"version": ["*", *but(*olds)]}}]
     # Instances without a version can be selected only as those that are not new.
-    old = but(to) if "" in olds else [_pattern(each) for each in olds]
+    old = but(to) if "" in olds else [_pattern(old_version) for old_version in olds]
     rules: list[dict[str, object]] = [{"name": "old version", "to": {"version": old}}]
     # A version that serves alone has passed nothing, so the old one gets the calls if it returns.
     if rollout.percent and not rollout.is_alone:
@@ -284,17 +292,17 @@ def choose_cohort(rollout: Rollout, instances: Sequence[Instance]) -> None:
         rollout.marks = rollout.marks._replace(cohort=[])
     if rollout.state != "shifting" or rollout.percent == ALL:
         return
-    found = [each for each in item_readers(serving(rollout, instances)) if each.enabled]
+    found = [instance for instance in item_readers(serving(rollout, instances)) if instance.enabled]
     # Programs that read the item through another registry's port are known only by their host.
-    by_host = len({each.host for each in found}) > 1
+    by_host = len({instance.host for instance in found}) > 1
     units: dict[str, list[str]] = {}
-    for each in found:
-        units.setdefault(each.host if by_host else each.id, []).append(each.id)
+    for instance in found:
+        units.setdefault(instance.host if by_host else instance.id, []).append(instance.id)
     cohort, ordered = [*rollout.marks.cohort], sorted(units, reverse=bool(rollout.strikes))
     ordered.sort(key=lambda unit: not {*units[unit]} & {*cohort})
     wanted = min(math.ceil(rollout.percent * rollout.fleet.old_instances / ALL), len(found) - 1)
     for unit in ordered[:-1]:
-        added = [each for each in units[unit] if each not in cohort]
+        added = [instance_id for instance_id in units[unit] if instance_id not in cohort]
         is_full = len(cohort) + len(added) > limits.ROLLOUT_COHORT_MAX
         if len(cohort) < wanted and not is_full:
             cohort += added
@@ -329,9 +337,9 @@ def plan_trial(
     if not rollout.marks.cohort:
         is_untouched = newest.version == new and rollout.state not in ROLLED_BACK
         return None if is_untouched or newest.audience is None else Restore(old)
-    members = [each for each in instances if each.id in rollout.marks.cohort]
+    members = [instance for instance in instances if instance.id in rollout.marks.cohort]
     shared = {e.host for e in item_readers(instances) if e.id not in rollout.marks.cohort}
-    names = {each.address for each in members} | ({each.host for each in members} - shared)
+    names = {member.address for member in members} | ({member.host for member in members} - shared)
     # A member that restarts must find the same version again.
     is_kept = newest.audience is not None and newest.author == author_of(rollout)
     if not names or (is_kept and newest.audience and names <= {*newest.audience.names}):

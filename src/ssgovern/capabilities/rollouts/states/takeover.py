@@ -33,34 +33,43 @@ class TeamRoute(NamedTuple):
     @property
     def digest(self) -> str:
         """Changes when the team routes otherwise, and not when it applies its file again."""
-        sides = [(each.to, each.weight) for each in self.rule.split]
+        sides = [(side.to, side.weight) for side in self.rule.split]
         return hashlib.sha256(ascii((self.rule.to, sides)).encode()).hexdigest()[:16]
 
     def selects(self, version: str) -> bool:
         """Whether the rule gives calls to a version."""
         labels = {"version": version} if version else {}
-        return any(compile_labels(each)(labels) for each in _selectors(self.rule))
+        return any(compile_labels(selector)(labels) for selector in _selectors(self.rule))
 
 
 def team_route(stored: Iterable[StoredDocument], now_ms: int) -> TeamRoute | None:
     """Find the rule to take over. One that does more than choose versions is left alone."""
-    own = {each.name.title: each for each in stored if not each.is_of_rollout}
+    own = {document.name.title: document for document in stored if not document.is_of_rollout}
     rules = RuleSet.of(filter(None, (e.document for e in own.values())), now_ms / 1000).routes
-    rule = next((each for each in rules if each.match == ALWAYS and each.until_s is None), None)
+    rule = next(
+        (
+            route_rule
+            for route_rule in rules
+            if route_rule.match == ALWAYS and route_rule.until_s is None
+        ),
+        None,
+    )
     if rule is None or abs(rule.order) > ROLLOUT_ORDER or rule.mirror or rule.fault:
         return None
-    if any([name for name, _ in each] != ["version"] for each in _selectors(rule)):
+    if any([name for name, _ in selector] != ["version"] for selector in _selectors(rule)):
         return None
     earlier = [
-        as_written(own[each.document].version.compiled)["rules"][each.position - 1].get("match")
-        for each in rules[: rules.index(rule)]
-        if each.order >= rule.order - 1
+        as_written(own[route_rule.document].version.compiled)["rules"][route_rule.position - 1].get(
+            "match"
+        )
+        for route_rule in rules[: rules.index(rule)]
+        if route_rule.order >= rule.order - 1
     ]
     return TeamRoute(rule, earlier) if all(earlier) else None
 
 
 def _selectors(rule: RouteRule) -> list[Labels]:
-    return [each.to for each in rule.split if each.weight] or [rule.to]
+    return [side.to for side in rule.split if side.weight] or [rule.to]
 
 
 def follow(rollout: Rollout, route: TeamRoute | None) -> None:
@@ -80,8 +89,11 @@ def watch_hold(rollout: Rollout, serving: Sequence[Instance], now_ms: int) -> No
     if rollout.hold is None:
         return
     marks, hold = rollout.marks, rollout.hold.model_copy()
-    winners = sum(each.version in hold.holds for each in serving)
-    others = {each.version for each in serving if each.enabled} - {*hold.holds, *marks.kept_out}
+    winners = sum(instance.version in hold.holds for instance in serving)
+    others = {instance.version for instance in serving if instance.enabled} - {
+        *hold.holds,
+        *marks.kept_out,
+    }
     if winners or not marks.is_tidy:
         others -= {*rollout.fleet.old_versions}
     _count_winners(hold, winners, now_ms)

@@ -48,23 +48,23 @@ def first_collision(
     entries, others = _entries(document), _entries(rival)
     if not (entries and others):
         return None
-    own = [(each, paths) for each in entries for paths in _paths_of(each.match)]
+    own = [(rule, paths) for rule in entries for paths in _paths_of(rule.match)]
     served = [
-        (each, paths)
-        for each in others
-        for paths in _paths_of(each.match)
-        if each.hosts or not _is_catch_all(paths.pattern)
+        (rule, paths)
+        for rule in others
+        for paths in _paths_of(rule.match)
+        if rule.hosts or not _is_catch_all(paths.pattern)
     ]
     # A gateway may have thousands of entries, and most documents' paths begin differently.
     stem = common_start([paths.start for _, paths in own])
     served = [e for e in served if e[1].start.startswith(stem) or stem.startswith(e[1].start)]
-    earlier = [each for version in stored for each in _entries(version)]
+    earlier = [rule for version in stored for rule in _entries(version)]
     # A document's entries share its hosts, so most hosts rank the documents in the same way.
-    sides = {each.hosts: each for each in (entries[0], others[0], *earlier)}
+    sides = {rule.hosts: rule for rule in (entries[0], others[0], *earlier)}
     hosts = sorted({ANY_HOST, *entries[0].hosts, *others[0].hosts}, reverse=True)
     rankings: dict[tuple[int, ...], str] = {}
     for host in hosts:
-        rankings.setdefault(tuple(closeness(host, each) for each in sides.values()), host)
+        rankings.setdefault(tuple(closeness(host, rule) for rule in sides.values()), host)
 
     def is_before(entry: EntryRule, other: EntryRule, rank: dict[tuple[str, ...], int]) -> bool:
         # An entry with `odd-paths` gets such paths before all entries without it.
@@ -77,7 +77,7 @@ def first_collision(
         if not (rank[entries[0].hosts] and rank[others[0].hosts]):
             continue
         for other, theirs in served:
-            for entry in (each for each, ours in own if _may_share(ours, theirs)):
+            for entry in (rule for rule, ours in own if _may_share(ours, theirs)):
                 kept = (e for e in earlier if is_before(e, other, rank) and _includes(e, entry))
                 if is_before(entry, other, rank) and not any(kept):
                     return EntryCollision(entry, host, theirs.pattern)
@@ -85,7 +85,7 @@ def first_collision(
 
 
 def _entries(document: RuleDocument) -> list[EntryRule]:
-    return [each for each in document.rules if isinstance(each, EntryRule)]
+    return [rule for rule in document.rules if isinstance(rule, EntryRule)]
 
 
 def _includes(stored: EntryRule, entry: EntryRule) -> bool:
@@ -109,9 +109,11 @@ def _paths_of(match: Match) -> Iterator[_Paths]:
     excluded = Match(path=tuple(unwanted)) if unwanted else None
     if not wanted or any(map(_is_catch_all, wanted)):
         if methods := split_negated(match.rpc)[0]:
-            wanted = [f"~/(?:{each[1:]})" if each[0] == "~" else f"/{each}" for each in methods]
+            wanted = [
+                f"~/(?:{method[1:]})" if method[0] == "~" else f"/{method}" for method in methods
+            ]
         elif match.any:
-            for paths in (paths for each in match.any for paths in _paths_of(each)):
+            for paths in (paths for alternative in match.any for paths in _paths_of(alternative)):
                 yield paths._replace(excluded=paths.excluded or excluded)
             return
     for pattern in wanted or ["/*"]:
@@ -132,6 +134,6 @@ def _may_share(first: _Paths, second: _Paths) -> bool:
     ):
         return False
     return not any(
-        one.excluded is not None and covers(one.excluded, Match(path=(other.pattern,)))
-        for one, other in ((first, second), (second, first))
+        paths.excluded is not None and covers(paths.excluded, Match(path=(other.pattern,)))
+        for paths, other in ((first, second), (second, first))
     )

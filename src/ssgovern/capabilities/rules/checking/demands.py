@@ -47,18 +47,18 @@ def demands_of(
         return ("read", item._replace(service=service)), *to_manage(service)
 
     # A collector publishes a document again to throw its switch, with no right but to publish it.
-    followed = {alarm for each in stored for _, alarm in _alarms(each)}
+    followed = {alarm for rule_document in stored for _, alarm in _alarms(rule_document)}
     for switch, alarm in _alarms(document):
         if alarm not in followed:
             service = alarm.rpartition("/")[0]
             whose = service or f"any service (write SERVICE/{alarm})"
             yield Demand(f"{switch.id} follows an alarm of {whose}", to_read(service or "*"))
-    earlier = [rule for each in stored for rule in each.rules]
+    earlier = [rule for rule_document in stored for rule in rule_document.rules]
     for rule in document.rules:
         if isinstance(rule, EntryRule):
             # An address may be that of any service, or of anything else in the network.
             every = item._replace(service=DocumentName(EVERY_SERVICE, "entry").item)
-            for branch in (each for each in rule.branches if each.target):
+            for branch in (entry for entry in rule.branches if entry.target):
                 rights = ((_PUBLISH, every),) if branch.address else to_manage(branch.forward)
                 yield Demand(f"{rule.id} forwards to {branch.target}", rights)
             if _takes_all_odd_paths(rule) and not any(map(_takes_all_odd_paths, earlier)):
@@ -105,7 +105,9 @@ def _conflict(document: RuleDocument, rival: RuleDocument, stored: Sequence[Rule
             f"{found.entry.id} would take requests for {found.path} at {host} from {rival.title} "
             "(choose other hosts or paths, or have an admin publish this entry once)"
         )
-    is_new_team = document.kind == "consumer" and not any(it.rules for it in stored)
+    is_new_team = document.kind == "consumer" and not any(
+        rule_document.rules for rule_document in stored
+    )
     if is_new_team and document.rules and team_of(document) not in ("", team_of(rival)):
         # Only the entry's owner may accept that another team's keys open it.
         for hazard in unintended(admitting_any_key(rival)):
@@ -116,7 +118,7 @@ def _conflict(document: RuleDocument, rival: RuleDocument, stored: Sequence[Rule
         e.auth.keys.consumers for e in rival.rules if isinstance(e, EntryRule) and e.auth.keys
     )
     taken.update(*listed)
-    taken -= {mark for each in stored for _, mark in _identities(each)}
+    taken -= {mark for rule_document in stored for _, mark in _identities(rule_document)}
     for consumer, mark in _identities(document):
         if mark in taken:
             what = "name" if mark == consumer.name else "key"
@@ -126,5 +128,5 @@ def _conflict(document: RuleDocument, rival: RuleDocument, stored: Sequence[Rule
 
 def _identities(document: RuleDocument) -> Iterator[tuple[ConsumerRule, str]]:
     """Yield each consumer with its name, and with each of its keys."""
-    consumers = (each for each in document.rules if isinstance(each, ConsumerRule))
-    return ((each, mark) for each in consumers for mark in (each.name, *each.keys))
+    consumers = (rule for rule in document.rules if isinstance(rule, ConsumerRule))
+    return ((consumer, mark) for consumer in consumers for mark in (consumer.name, *consumer.keys))

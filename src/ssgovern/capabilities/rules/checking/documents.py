@@ -109,9 +109,10 @@ def check_beside(checked: CheckedDocument, others: Iterable[RuleDocument]) -> No
     """
     own = checked.document
     parts = [
-        each
-        for each in others
-        if (each.service, each.kind) == (own.service, own.kind) and each.part != own.part
+        document
+        for document in others
+        if (document.service, document.kind) == (own.service, own.kind)
+        and document.part != own.part
     ]
     for rule, before in hidden_rules([own, *parts]):
         if own.title in (rule.document, before.document) and rule.name != KEEPING_OUT:
@@ -140,7 +141,7 @@ def _check_rules(document: RuleDocument, data: Any) -> None:
             f"at most {limits.RULES_PER_DOCUMENT_MAX} rules are allowed", "rules", is_name=True
         )
     expressions = list(_expressions(data, ()))
-    if len({each for _, each in expressions}) > limits.RULE_REGEXES_MAX:
+    if len({regex for _, regex in expressions}) > limits.RULE_REGEXES_MAX:
         raise RuleSyntaxError(f"at most {limits.RULE_REGEXES_MAX} regular expressions are allowed")
     for path, expression in expressions:
         if why := why_unfit(expression):
@@ -150,7 +151,9 @@ def _check_rules(document: RuleDocument, data: Any) -> None:
             check_entry(rule)
         matches = {("rules", rule.position - 1): rule.match}
         if isinstance(rule, LaneRule):
-            matches = {("enter", index): each.match for index, each in enumerate(rule.enter)}
+            matches = {
+                ("enter", index): entrance.match for index, entrance in enumerate(rule.enter)
+            }
         for path, match in matches.items():
             if is_impossible(match):
                 raise RuleSyntaxError("it can never match: it contradicts itself", *path, "match")
@@ -161,13 +164,13 @@ def _expressions(data: Any, path: DataPath) -> Iterator[tuple[DataPath, str]]:
     if isinstance(data, str) and data.removeprefix("!")[:1] == "~":
         yield path, data.removeprefix("!")[1:]
     elif isinstance(data, list):
-        for index, each in enumerate(data):
-            yield from _expressions(each, (*path, index))
+        for index, element in enumerate(data):
+            yield from _expressions(element, (*path, index))
     elif isinstance(data, dict):
         is_rule = not path or (path[0] == "rules" and path[2:] in ((), ("fault",)))
-        for name, each in data.items():
+        for name, element in data.items():
             if not (is_rule and name in _FREE_TEXT):
-                yield from _expressions(each, (*path, name))
+                yield from _expressions(element, (*path, name))
 
 
 # --- the hook of the configuration centre --------------------------------------------------
@@ -185,9 +188,9 @@ def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> byte
 def _demands(key: ServiceKey, content: bytes, around: Surroundings) -> list[Demand]:
     checked = _check_item(key, content)
     document = checked.document
-    rivals = {name: _documents(each) for name, each in around.rivals.items()}
+    rivals = {name: _documents(versions) for name, versions in around.rivals.items()}
     # Even `force` may not hide a rule behind a rival's: that would fail the rival's next change.
-    pairs = ([document, each] for each in chain(*rivals.values()) if each.kind == document.kind)
+    pairs = ([document, other] for other in chain(*rivals.values()) if other.kind == document.kind)
     for rule, before in chain.from_iterable(map(hidden_rules, pairs)):
         if rule.document == document.title:
             spot = checked.source.find(("rules", rule.position - 1)).start
@@ -196,7 +199,7 @@ def _demands(key: ServiceKey, content: bytes, around: Surroundings) -> list[Dema
 
 
 def _documents(compiled: Iterable[bytes]) -> list[RuleDocument]:
-    return list(filter(None, (read_canonical(each).document for each in compiled)))
+    return list(filter(None, (read_canonical(encoded).document for encoded in compiled)))
 
 
 def _check_item(key: ServiceKey, content: bytes) -> CheckedDocument:

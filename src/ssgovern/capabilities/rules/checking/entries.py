@@ -44,7 +44,9 @@ def check_entry(entry: EntryRule) -> None:
         for match in matches_of(entry):
             _check_headers(match)
             _check_spelling(match)
-            if any(re2.program_size(each) > _PROGRAM_MAX for each in _expressions(match)):
+            if any(
+                re2.program_size(expression) > _PROGRAM_MAX for expression in _expressions(match)
+            ):
                 raise ValueError("its patterns are too large for Envoy: use fewer or shorter ones")
         if _most_routes(in_any_spelling(entry.match))[0] > re2.ROUTES_MAX:
             raise ValueError(f"it may need more than {re2.ROUTES_MAX} of Envoy's routes: divide it")
@@ -60,14 +62,18 @@ def _idle_fields(entry: EntryRule) -> Iterator[tuple[str, str]]:
             why = f"{found[0]} would be sent as it stands: headers have no variables"
             hint = ". The client's address is in X-Forwarded-For, and with --x-real-ip in X-Real-IP"
             yield "headers", why + hint * (found[1] == "remote_addr")
-    for each in entry.branches:
-        if re.fullmatch(r"(localhost|[0-9.]+):[0-9]+", each.forward):
-            yield "forward", f"{each.forward} is no service: write http://{each.forward}"
-        if each.forward.lower().startswith("unix:") or re.fullmatch(r"/.*\.sock", each.forward):
+    for rule in entry.branches:
+        if re.fullmatch(r"(localhost|[0-9.]+):[0-9]+", rule.forward):
+            yield "forward", f"{rule.forward} is no service: write http://{rule.forward}"
+        if rule.forward.lower().startswith("unix:") or re.fullmatch(r"/.*\.sock", rule.forward):
             hint = "bind the server to a TCP port, and write a URL such as http://127.0.0.1:8000"
             yield "forward", f"the gateway cannot forward to a Unix socket: {hint}"
-    wanted = [each for each in entry.match.path if each[:1] != "!"]
-    if entry.strip and wanted and not any(_may_be_under(each, entry.strip) for each in wanted):
+    wanted = [pattern for pattern in entry.match.path if pattern[:1] != "!"]
+    if (
+        entry.strip
+        and wanted
+        and not any(_may_be_under(pattern, entry.strip) for pattern in wanted)
+    ):
         yield "strip", InputProblem.UNFIT_PREFIX(f"{entry.strip}/")
 
 
@@ -79,7 +85,11 @@ def _may_be_under(pattern: str, prefix: str) -> bool:
 
 
 def _regexes(patterns: Patterns) -> list[str]:
-    return [each.removeprefix("!")[1:] for each in patterns if each.removeprefix("!")[:1] == "~"]
+    return [
+        pattern.removeprefix("!")[1:]
+        for pattern in patterns
+        if pattern.removeprefix("!")[:1] == "~"
+    ]
 
 
 def _check_headers(match: Match) -> None:
@@ -98,7 +108,7 @@ def _check_spelling(match: Match) -> None:
                 "a regular expression sees the path percent-encoded: write "
                 f"(?i:{quote(found[0][:20])}) for {found[0][:20]}"
             )
-    for expression in (each for _, patterns in match.query for each in _regexes(patterns)):
+    for expression in (regex for _, patterns in match.query for regex in _regexes(patterns)):
         if {r"\b", r"\B"} & {*re.findall(r"(?s)\\.", expression)}:
             raise ValueError(r"Envoy cannot find \b in an encoded query: write (^|\W) or (\W|$)")
 
@@ -106,8 +116,13 @@ def _check_spelling(match: Match) -> None:
 def _expressions(match: Match) -> Iterator[str]:
     """Yield expressions that are about as large as those which Envoy gets."""
     spelled = in_any_spelling(Match(path=match.path, query=match.query))
-    for patterns in (spelled.path, match.rpc, match.method, *(each for _, each in match.headers)):
-        texts = [re.escape(each) for each in patterns if not _regexes((each,))]
+    for patterns in (
+        spelled.path,
+        match.rpc,
+        match.method,
+        *(header_patterns for _, header_patterns in match.headers),
+    ):
+        texts = [re.escape(pattern) for pattern in patterns if not _regexes((pattern,))]
         yield "|".join([*texts, *map(re2.over_bytes, _regexes(patterns))])
     yield from (raw_values.query_value(patterns).lenient for _, patterns in spelled.query)
     for name, patterns in match.cookies:
@@ -116,11 +131,13 @@ def _expressions(match: Match) -> Iterator[str]:
 
 def _most_routes(match: Match) -> tuple[int, int]:
     """Return upper bounds on the routes for the requests that fit a match, and for the others."""
-    tested = (match.path, match.method, match.rpc, *(each for _, each in match.headers))
-    parts = [(3 if any(p[:1] == "!" for p in each) else 1, 4) for each in tested if each]
+    tested = (match.path, match.method, match.rpc, *(patterns for _, patterns in match.headers))
+    parts = [
+        (3 if any(p[:1] == "!" for p in patterns) else 1, 4) for patterns in tested if patterns
+    ]
     parts += [(2 * len(raw_values.query_names(name)), 1) for name, _ in match.query]
     parts += [(3, 1)] * len(match.cookies)
-    if alternatives := [_most_routes(each) for each in match.any]:
+    if alternatives := [_most_routes(alternative) for alternative in match.any]:
         parts.append((sum(e for e, _ in alternatives), prod(e for _, e in alternatives)))
     if match.not_ is not None:
         parts.append(_most_routes(match.not_)[::-1])

@@ -51,7 +51,9 @@ def open_entries(entries: Sequence[EntryRule]) -> Iterator[Hazard]:
 
     guarded: dict[str, list[tuple[EntryRule, str, str]]] = {}
     for guard in guards:
-        for example in (it for it in _examples(guard) if may_fit[id(guard)](_request_for(it))):
+        for example in (
+            path for path in _examples(guard) if may_fit[id(guard)](_request_for(path))
+        ):
             for branch in guard.branches:
                 inner = meaning.forwarded_path(branch, example)
                 guarded.setdefault(branch.target, []).append((guard, example, inner))
@@ -63,7 +65,9 @@ def open_entries(entries: Sequence[EntryRule]) -> Iterator[Hazard]:
                 yield Hazard(opened, INCOMPLETE, _TOO_MANY)
                 return
             sources = (
-                it for it in _sources(branch, inner) if may_fit[id(opened)](_request_for(it))
+                source
+                for source in _sources(branch, inner)
+                if may_fit[id(opened)](_request_for(source))
             )
             for outer, host in product(sources, opened.hosts or (meaning.ANY_HOST,)):
                 # To open some methods of a guarded path is plainly meant.
@@ -97,14 +101,14 @@ def open_entries(entries: Sequence[EntryRule]) -> Iterator[Hazard]:
 def _roots(guard: EntryRule) -> list[str]:
     """Return `/admin` for the pattern `/admin/*`."""
     patterns = split_negated(guard.match.path)[0]
-    roots = (each.removesuffix("/*") for each in patterns if each.endswith("/*"))
-    return [each for each in roots if each.startswith("/") and not WILDCARD.search(each)]
+    roots = (pattern.removesuffix("/*") for pattern in patterns if pattern.endswith("/*"))
+    return [root for root in roots if root.startswith("/") and not WILDCARD.search(root)]
 
 
 def _reached_through(opened: EntryRule, guard: EntryRule, path: str) -> str:
     """Return the service at which an open entry delivers a path as the guard would, if any."""
     guarded = {(e.target, meaning.forwarded_path(e, path)) for e in guard.branches if e.target}
-    for branch in (each for each in opened.branches if each.target):
+    for branch in (entry for entry in opened.branches if entry.target):
         # A guard that only answers keeps its paths from whichever service comes next.
         if not guarded or (branch.target, meaning.forwarded_path(branch, path)) in guarded:
             return branch.target
@@ -124,7 +128,7 @@ def _sources(entry: EntryRule, inner: str) -> list[str]:
     found = [rest, entry.strip + rest]
     if entry.rewrite and (source := captured_path(meaning.encoded(entry.match))):
         found.append(meaning.filled(source, WILDCARD.split(entry.rewrite), rest) or rest)
-    return [each for each in dict.fromkeys(found) if meaning.forwarded_path(entry, each) == inner]
+    return [path for path in dict.fromkeys(found) if meaning.forwarded_path(entry, path) == inner]
 
 
 def _path_test(match: Match) -> Callable[[PlainRequest], bool]:

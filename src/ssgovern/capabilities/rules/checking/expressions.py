@@ -93,7 +93,7 @@ def _check_spelling(expression: str) -> None:
             unknown = [token]
         else:
             escapes = [] if token in (r"\b", r"\B", r"\A") else re.findall(r"(?s)\\.", token)
-            unknown = [each for each in escapes if not _SHARED_ESCAPE.fullmatch(each)]
+            unknown = [escape for escape in escapes if not _SHARED_ESCAPE.fullmatch(escape)]
         if unknown:
             raise _UnfitError(
                 f"the gateway's RE2 does not know {unknown[0]} (it has no look-around, no "
@@ -151,11 +151,11 @@ class _Automaton:
             case "SUBPATTERN":
                 return self.sequence(argument[-1])
             case "BRANCH":
-                pieces = [self.sequence(each) for each in argument[1]]
+                pieces = [self.sequence(branch) for branch in argument[1]]
                 return _Piece(
-                    sum((each.first for each in pieces), Counter()),
-                    sum((each.last for each in pieces), Counter()),
-                    sum(each.empty for each in pieces),
+                    sum((piece.first for piece in pieces), Counter()),
+                    sum((piece.last for piece in pieces), Counter()),
+                    sum(piece.empty for piece in pieces),
                 )
             case "MAX_REPEAT" | "MIN_REPEAT":
                 return self._repeat(*argument)
@@ -203,7 +203,7 @@ class _Automaton:
 
 
 def _times(ways: Counter[int], factor: int) -> Counter[int]:
-    return Counter({place: each * factor for place, each in ways.items()} if factor else {})
+    return Counter({place: count * factor for place, count in ways.items()} if factor else {})
 
 
 def _most_ways(automaton: _Automaton, *, ignores_case: bool) -> int:
@@ -230,7 +230,7 @@ def _most_ways(automaton: _Automaton, *, ignores_case: bool) -> int:
             steps += len(onward) * (len(kinds) + len(source))
             for places in {kind.intersection(onward) for kind in kinds}:
                 before = reached.get(places, Counter())
-                if any(onward[each] > before.get(each, 0) for each in places):
+                if any(onward[position] > before.get(position, 0) for position in places):
                     merged = Counter({p: max(onward[p], before.get(p, 0)) for p in places})
                     reached[places] = grown[places] = merged
                     most = max(most, merged.total())
@@ -282,7 +282,7 @@ def _accepts(operation: str, argument: Any, code: int) -> bool:
         case "IN":
             is_negated = argument[0][0].name == "NEGATE"
             members = argument[1:] if is_negated else argument
-            return any(_accepts(kind.name, each, code) for kind, each in members) != bool(
+            return any(_accepts(kind.name, operand, code) for kind, operand in members) != bool(
                 is_negated
             )
         case _:

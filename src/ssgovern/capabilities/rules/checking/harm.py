@@ -89,7 +89,11 @@ def admitting_any_key(document: RuleDocument) -> Iterator[Hazard]:
 
 
 def _shared_keys(documents: Documents, now_s: float) -> Iterator[Hazard]:
-    teams = {team_of(it) for it in documents if it.kind == "consumer" and it.rules}
+    teams = {
+        team_of(rule_document)
+        for rule_document in documents
+        if rule_document.kind == "consumer" and rule_document.rules
+    }
     for document in documents:
         team = team_of(document)
         # Common consumers are meant for every entry, and the only team's for the common entries.
@@ -104,7 +108,9 @@ def _shared_keys(documents: Documents, now_s: float) -> Iterator[Hazard]:
 def switches_turned_off(before: Documents, after: Documents, now_s: float) -> Iterator[Hazard]:
     """Yield the switches that a change ends. They may have been turned on in an emergency."""
     kept = {rule.id for document in after for rule in document.rules if rule.in_force(now_s)}
-    for rule in (rule for it in before if it.kind == "switch" for rule in it.rules):
+    for rule in (
+        rule for document in before if document.kind == "switch" for rule in document.rules
+    ):
         if rule.in_force(now_s) and rule.id not in kept:
             remedy = "write `on: true`, or first run `ss-govern switch SERVICE NAME off`"
             yield Hazard(rule, SWITCH_OFF, f"is on, and this turns it off: {remedy}")

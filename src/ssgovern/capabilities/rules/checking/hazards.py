@@ -71,7 +71,7 @@ def of_target(
     entry: model.EntryRule, service: str, instances: Sequence[Instance]
 ) -> Iterator[Hazard]:
     """Yield the hazards of forwarding to these instances."""
-    is_grpc = [each.metadata.get("protocol", "").lower() == "grpc" for each in instances]
+    is_grpc = [instance.metadata.get("protocol", "").lower() == "grpc" for instance in instances]
     if any(is_grpc) and not all(is_grpc):
         problem = f"forwards to {service} without HTTP/2, which gRPC needs"
         yield Hazard(entry, "mixed-protocols", f"{problem}: give every instance `protocol=grpc`")
@@ -84,7 +84,7 @@ def compared_with(document: model.RuleDocument) -> list[tuple[str, str]]:
     """Return the service and the kind of the other documents that a review needs beside one."""
     if document.kind == "entry":
         sticky = [e for e in document.rules if isinstance(e, model.EntryRule) and e.sticky]
-        return [(each.forward, "route") for each in sticky if each.forward]
+        return [(entry.forward, "route") for entry in sticky if entry.forward]
     if document.kind == "alarm":
         return [(document.service, "alarm"), (model.EVERY_SERVICE, "alarm")]
     return [(_GATEWAY, "entry")] if any(map(_is_gateway_limit, document.rules)) else []
@@ -124,7 +124,7 @@ def _notices_silence(rule: model.Rule) -> bool:
 def _draws_each_call(rule: model.Rule) -> bool:
     if not isinstance(rule, model.RouteRule) or rule.document.endswith(".rollout"):
         return False
-    return not rule.sticky and sum(bool(each.weight) for each in rule.split) > 1
+    return not rule.sticky and sum(bool(side.weight) for side in rule.split) > 1
 
 
 def _is_gateway_limit(rule: model.Rule) -> bool:
@@ -135,7 +135,7 @@ def _of_public_paths(
     limit: model.Rule, service: str, entries: Iterable[model.EntryRule]
 ) -> Iterator[Hazard]:
     branches = (branch for entry in entries for branch in entry.branches)
-    for entry in (each for each in branches if each.on and each.forward == service):
+    for entry in (rule for rule in branches if rule.on and rule.forward == service):
         for path in filter(
             compile_patterns(entry.match.path or ("/*",), is_path=True), limit.match.path
         ):

@@ -61,7 +61,7 @@ def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule
             # A gateway may have thousands of entries, nearly all of whose paths begin differently.
             stem = _stem(rule.match)
             near = (e for its, e in rivals if stem.startswith(its) or its.startswith(stem))
-            before = next((each for each in near if covers(each.match, rule.match)), None)
+            before = next((other for other in near if covers(other.match, rule.match)), None)
             if before is not None:
                 yield rule, before
             elif rule.until_s is None:
@@ -70,9 +70,9 @@ def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule
 
 def _stem(match: Match) -> str:
     """Return a text with which every path that fits the match begins."""
-    if match.any or not match.path or any(each[:1] != "/" for each in match.path):
+    if match.any or not match.path or any(pattern[:1] != "/" for pattern in match.path):
         return ""
-    starts = [re.split(r"[*{]", each, maxsplit=1)[0] for each in match.path]
+    starts = [re.split(r"[*{]", pattern, maxsplit=1)[0] for pattern in match.path]
     return common_start(starts)
 
 
@@ -80,7 +80,7 @@ def common_start(texts: Collection[str]) -> str:
     """Return the longest text with which all these begin. It may end inside a path's segment."""
     first, last = min(texts, default=""), max(texts, default="")
     pairs = enumerate(zip(first, last, strict=False))
-    return first[: next((at for at, (one, other) in pairs if one != other), len(first))]
+    return first[: next((at for at, (segment, other) in pairs if segment != other), len(first))]
 
 
 def covers(wide: Match, narrow: Match) -> bool:
@@ -99,11 +99,14 @@ def covers(wide: Match, narrow: Match) -> bool:
 
 
 def _covers(wide: Match, narrow: Match, nested: Callable[[Match, Match], bool]) -> bool:
-    if wide == narrow or (narrow.any and all(nested(wide, each) for each in narrow.any)):
+    if wide == narrow or (narrow.any and all(nested(wide, match) for match in narrow.any)):
         return True
     known = _conditions(narrow)
     return (
-        all(_includes(each, known.get(n, ()), n == _PATH) for n, each in _conditions(wide).items())
+        all(
+            _includes(patterns, known.get(n, ()), n == _PATH)
+            for n, patterns in _conditions(wide).items()
+        )
         and (not wide.ip or _contains(wide.ip, narrow.ip))
         and (not wide.any or wide.any == narrow.any or any(nested(w, narrow) for w in wide.any))
         and (wide.not_ is None or (narrow.not_ is not None and nested(narrow.not_, wide.not_)))
@@ -113,7 +116,10 @@ def _covers(wide: Match, narrow: Match, nested: Callable[[Match, Match], bool]) 
 def is_impossible(match: Match) -> bool:
     """Return True only if it is certain that no request fits the match."""
     return (
-        any(_excludes_itself(each, name == _PATH) for name, each in _conditions(match).items())
+        any(
+            _excludes_itself(patterns, name == _PATH)
+            for name, patterns in _conditions(match).items()
+        )
         or (bool(match.any) and all(map(is_impossible, match.any)))
         or (match.not_ is not None and covers(match.not_, match))
     )
@@ -149,7 +155,7 @@ def _excludes_itself(patterns: Patterns, is_path: bool) -> bool:
 
 def _all_within(inner: list[str], outer: list[str], is_path: bool) -> bool:
     is_within = _is_path_within if is_path else _is_within
-    return all(any(is_within(each, other) for other in outer) for each in inner)
+    return all(any(is_within(network, other) for other in outer) for network in inner)
 
 
 def _is_path_within(inner: str, outer: str) -> bool:
@@ -179,6 +185,6 @@ def _is_within(inner: str, outer: str) -> bool:
 def _contains(wide: tuple[str, ...], narrow: tuple[str, ...]) -> bool:
     outer = list(map(ip_network, wide))
     return bool(narrow) and all(
-        any(inner[0] in each and inner[-1] in each for each in outer)
+        any(inner[0] in network and inner[-1] in network for network in outer)
         for inner in map(ip_network, narrow)
     )

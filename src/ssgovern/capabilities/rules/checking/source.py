@@ -57,7 +57,7 @@ class SourceNode:
         `1.10`. Within a field named `json` (`is_json`), it always becomes a number.
         """
         if self.entries is not None:
-            return [each.data(is_json=is_json) for each in self.entries]
+            return [node.data(is_json=is_json) for node in self.entries]
         if self.fields is not None:
             return {
                 name: value.data(is_json=is_json or name == "json")
@@ -101,7 +101,7 @@ def read_yaml(
     """Return the documents of a text, except empty ones. Raises InvalidArgumentError."""
     try:
         reader = _EventReader(text, first_line, size_max)
-        return [each for each in reader.documents() if each.scalar != "" or not each.is_plain]
+        return [node for node in reader.documents() if node.scalar != "" or not node.is_plain]
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         assert mark is not None, "the parser marks every error"
@@ -202,7 +202,7 @@ class _EventReader:
             node.fields[key.scalar] = key, value
         if "<<" in node.fields:
             _, merged = node.fields.pop("<<")
-            for each in merged.entries or [merged]:
-                if each.fields is None:
-                    raise fault_at(each.start, "'<<' merges mappings only")
-                node.fields = {**each.fields, **node.fields}
+            for source_node in merged.entries or [merged]:
+                if source_node.fields is None:
+                    raise fault_at(source_node.start, "'<<' merges mappings only")
+                node.fields = {**source_node.fields, **node.fields}

@@ -19,7 +19,7 @@ def with_switch(text: str, position: int, on: bool) -> CheckedDocument:
     checked = check_text(text)
     document = checked.document
     rule = document.rules[position - 1]
-    rules = tuple(replace(each, on=on) if each == rule else each for each in document.rules)
+    rules = tuple(replace(other, on=on) if other == rule else other for other in document.rules)
     if rules == document.rules:
         return checked
     for edit in _edits(checked, rule, str(on).lower()):

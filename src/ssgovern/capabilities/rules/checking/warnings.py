@@ -52,7 +52,7 @@ def of_document(document: model.RuleDocument, now_s: float) -> Warnings:
                 f" leave the port out: write {host}"
             ),
         )
-    for rule in (each for each in document.rules if each.on):
+    for rule in (rule_on for rule_on in document.rules if rule_on.on):
         if not rule.in_force(now_s):
             yield "rule-ended", f"{rule.id} has ended: its 'until' has passed"
         for path in model.paths_of(rule):
@@ -75,7 +75,7 @@ def of_document(document: model.RuleDocument, now_s: float) -> Warnings:
 
 def worded(dangers: Iterable[hazards.Hazard]) -> Warnings:
     """Yield a warning for each hazard that is not intended."""
-    return ((each.code, each.message) for each in hazards.unintended(dangers))
+    return ((hazard.code, hazard.message) for hazard in hazards.unintended(dangers))
 
 
 def of_documents(
@@ -97,7 +97,9 @@ def of_receivers(
 ) -> Warnings:
     """Yield a warning for each receiver that does not exist. It suggests only usable ones."""
     advice = f"the receivers are {', '.join(usable)}" if usable else "this namespace has none"
-    for rule, name in ((each, told) for each in alarms for told in each.tell if told not in known):
+    for rule, name in (
+        (alarm, told) for alarm in alarms for told in alarm.tell if told not in known
+    ):
         yield (
             "unknown-receiver",
             (
@@ -118,13 +120,13 @@ def near_services(service: str, group: str, services: Sequence[ServiceKey]) -> l
     """Return the services that a name without instances may have meant."""
     # A typing error hardly changes the length. A block named `orders-db` is no misspelt `orders`.
     names = (e.service for e in services if e.group == group and e.service != service)
-    own = {each.lower(): each for each in names if abs(len(each) - len(service)) <= 2}
+    own = {name.lower(): name for name in names if abs(len(name) - len(service)) <= 2}
     # The exact comparison is too slow for thousands of names on a node's event loop.
     pairs = {*pairwise(service.lower())}
-    likely = sorted(own, key=lambda each: -len(pairs.intersection(pairwise(each))))[:_COMPARED_MAX]
+    likely = sorted(own, key=lambda name: -len(pairs.intersection(pairwise(name))))[:_COMPARED_MAX]
     close = get_close_matches(service.lower(), likely, cutoff=_NEAR_RATIO)
-    groups = (each.group for each in services if each.service == service and each.group != group)
-    return [*(own[each] for each in close), *(f"{service} in the group {e}" for e in groups)][:3]
+    groups = (key.group for key in services if key.service == service and key.group != group)
+    return [*(own[name] for name in close), *(f"{service} in the group {e}" for e in groups)][:3]
 
 
 def _reads_ip_at_caller(rule: model.Rule) -> bool:
@@ -142,12 +144,12 @@ def _reads_ip_at_caller(rule: model.Rule) -> bool:
             keys = [key]
         case _:
             pass
-    return "ip" in keys or any(each.ip for each in model.matches_of(rule))
+    return "ip" in keys or any(match.ip for match in model.matches_of(rule))
 
 
 def forwarded_to(document: model.RuleDocument) -> list[str]:
     """Return the services to which a document's entries forward requests."""
-    entries = (each for each in document.rules if isinstance(each, model.EntryRule))
+    entries = (rule for rule in document.rules if isinstance(rule, model.EntryRule))
     return [*dict.fromkeys(e.forward for entry in entries for e in entry.branches if e.forward)]
 
 
@@ -160,7 +162,7 @@ def of_instances(
     document: model.RuleDocument, instances: Iterable[Instance], now_s: float
 ) -> Warnings:
     """Yield a warning for each route, mirror or lane that selects no available instance."""
-    labelled = [(_labels_for_callers(each), each.available) for each in instances]
+    labelled = [(_labels_for_callers(instance), instance.available) for instance in instances]
     for subject, wanted, effect in _selections(document, now_s):
         accepts = compile_labels(wanted)
         states = [is_available for labels, is_available in labelled if accepts(labels)]
@@ -188,14 +190,14 @@ def _labels_for_callers(instance: Instance) -> dict[str, str]:
 
 def labels_text(labels: model.Labels) -> str:
     """Put conditions on labels into words."""
-    return " ".join(f"{name}={'|'.join(each)}" for name, each in labels) or "any instance"
+    return " ".join(f"{name}={'|'.join(patterns)}" for name, patterns in labels) or "any instance"
 
 
 def _selections(
     document: model.RuleDocument, now_s: float
 ) -> Iterator[tuple[str, model.Labels, str]]:
     """Yield each rule that selects instances, its labels, and what happens if none has them."""
-    for rule in (each for each in document.rules if each.in_force(now_s)):
+    for rule in (candidate for candidate in document.rules if candidate.in_force(now_s)):
         if isinstance(rule, model.LaneRule):
             effect = "its calls fail" if rule.otherwise == "fail" else "its calls leave the lane"
             yield rule.document, rule.members, effect
@@ -203,8 +205,8 @@ def _selections(
             effect = (
                 "these calls fail" if rule.otherwise == "fail" else "these calls go to any instance"
             )
-            wanted = [rule.to, *(each.to for each in rule.split if each.weight)]
-            yield from ((rule.id, each, effect) for each in dict.fromkeys(wanted) if each)
+            wanted = [rule.to, *(side.to for side in rule.split if side.weight)]
+            yield from ((rule.id, labels, effect) for labels in dict.fromkeys(wanted) if labels)
             if rule.mirror is not None and rule.mirror.to:
                 yield f"the mirror of {rule.id}", rule.mirror.to, "nothing is copied"
 

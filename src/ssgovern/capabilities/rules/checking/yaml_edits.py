@@ -68,7 +68,11 @@ def without_rule(text: str, index: int, wanted: dict[str, Any]) -> str:
 def flow(value: Any) -> str:
     """Write a value as YAML on one line."""
     if isinstance(value, dict):
-        return "{" + ", ".join(f"{flow(name)}: {flow(each)}" for name, each in value.items()) + "}"
+        return (
+            "{"
+            + ", ".join(f"{flow(name)}: {flow(element)}" for name, element in value.items())
+            + "}"
+        )
     if isinstance(value, list):
         return "[" + ", ".join(map(flow, value)) + "]"
     if not isinstance(value, str):
@@ -80,7 +84,9 @@ def flow(value: Any) -> str:
     if _PLAIN.fullmatch(value) and plain.data(is_json=True) == value:
         return value
     quoted = json.dumps(value, ensure_ascii=False)
-    return "".join(each if each.isprintable() else f"\\U{ord(each):08x}" for each in quoted)
+    return "".join(
+        character if character.isprintable() else f"\\U{ord(character):08x}" for character in quoted
+    )
 
 
 def _block(fields: dict[str, Any], *, is_document: bool = False) -> Iterator[str]:
@@ -91,8 +97,8 @@ def _block(fields: dict[str, Any], *, is_document: bool = False) -> Iterator[str
     for name, value in fields.items():
         if _is_mappings(value):
             yield f"{flow(name)}:"
-            for each in value:
-                yield from _entry(each, is_block=is_document and name == "rules")
+            for element in value:
+                yield from _entry(element, is_block=is_document and name == "rules")
         else:
             yield f"{flow(name)}: {flow(value)}"
 
@@ -131,7 +137,9 @@ def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> I
                 if is_apart and not _is_alike(value, wanted[name]):
                     yield _TextEdit(key.end.offset, edit.end, f": {edit.text}")
                 yield edit
-        if added := {name: each for name, each in wanted.items() if name not in node.fields}:
+        if added := {
+            name: wanted_value for name, wanted_value in wanted.items() if name not in node.fields
+        }:
             column = max((key.start for key, _ in node.fields.values()), default=node.start).column
             yield _appended(text, node, flow(added)[1:-1], _block(added), column)
         for name in node.fields:
@@ -139,11 +147,13 @@ def _edits(text: str, node: SourceNode, wanted: Any, is_json: bool = False) -> I
                 yield _removed(text, node, name)
     elif _is_alike(node, wanted) and node.entries is not None:
         yield from _inserted(text, node, wanted, is_json)
-        for entry, each in zip(node.entries, wanted, strict=False):
-            yield from _edits(text, entry, each, is_json)
-        for each in wanted[len(node.entries) :]:
-            added_lines = _entry(each, is_block=any(entry.is_plain for entry in node.entries))
-            yield _appended(text, node, flow(each), added_lines, node.start.column)
+        for entry, wanted_value in zip(node.entries, wanted, strict=False):
+            yield from _edits(text, entry, wanted_value, is_json)
+        for wanted_value in wanted[len(node.entries) :]:
+            added_lines = _entry(
+                wanted_value, is_block=any(entry.is_plain for entry in node.entries)
+            )
+            yield _appended(text, node, flow(wanted_value), added_lines, node.start.column)
     elif json.dumps(node.data(is_json=is_json)) != json.dumps(wanted):
         yield _TextEdit(node.start.offset, _end(text, node), flow(wanted))
 
@@ -167,7 +177,7 @@ def _end(text: str, node: SourceNode) -> int:
     This is not always `node.end`, which for a YAML block lies beyond the last character.
     """
     if node.is_plain and (children := _children(node)):
-        return max(_end(text, each) for each in children)
+        return max(_end(text, child) for child in children)
     return node.start.offset + len(text[node.start.offset : node.end.offset].rstrip())
 
 
@@ -179,7 +189,7 @@ def _appended(
         at += len(re.split("[\r\n]", text[at:], maxsplit=1)[0])
         return _TextEdit(at, at, "".join(f"\n{' ' * (column - 1)}{line}" for line in lines))
     children = _children(node)
-    at = max((_end(text, each) for each in children), default=node.end.offset - 1)
+    at = max((_end(text, child) for child in children), default=node.end.offset - 1)
     return _TextEdit(at, at, f", {in_flow}" if children else in_flow)
 
 
@@ -189,7 +199,7 @@ def _inserted(text: str, node: SourceNode, wanted: list[Any], is_json: bool) -> 
     if len(wanted) != len(entries) + 1:
         return
     present = node.data(is_json=is_json)
-    index = next((i for i, each in enumerate(present) if each != wanted[i]), len(entries))
+    index = next((i for i, value in enumerate(present) if value != wanted[i]), len(entries))
     if index == len(entries) or present[index:] != wanted[index + 1 :]:
         return
     at = entries[index].start.offset
@@ -200,7 +210,7 @@ def _inserted(text: str, node: SourceNode, wanted: list[Any], is_json: bool) -> 
     while above and above[-1].lstrip().startswith("#"):
         above.pop()
     at, indent = sum(map(len, above)), " " * (node.start.column - 1)
-    lines = _entry(wanted[index], is_block=any(each.is_plain for each in entries))
+    lines = _entry(wanted[index], is_block=any(source_node.is_plain for source_node in entries))
     yield _TextEdit(at, at, "".join(f"{indent}{line}\n" for line in lines))
 
 

@@ -64,7 +64,10 @@ async def _plan(
     store: RuleStore, local: Mapping[DocumentName, LocalDocument], *, prune: bool
 ) -> tuple[list[RuleChange], dict[DocumentName, StoredDocument]]:
     """Compare files with the stored documents, and check the state that would result."""
-    stored = {each.name: each for each in await (store.stored() if prune else store.beside(local))}
+    stored = {
+        document.name: document
+        for document in await (store.stored() if prune else store.beside(local))
+    }
     changes = [
         RuleChange(name, "change" if name in stored else "add")
         for name, (_, checked) in local.items()
@@ -74,13 +77,13 @@ async def _plan(
     # and stored in the default group, so only applying to that group prunes them.
     gone = [
         name
-        for name, each in stored.items()
-        if prune and name not in local and store.is_own(name) and not each.is_of_rollout
+        for name, document in stored.items()
+        if prune and name not in local and store.is_own(name) and not document.is_of_rollout
     ]
     # `ss-govern consumers` writes documents that are in nobody's files.
     gone = [name for name in gone if name.kind != "consumer"]
     replaced = {*local, *gone}
-    kept = [each.document for name, each in stored.items() if name not in replaced]
+    kept = [document.document for name, document in stored.items() if name not in replaced]
     check_together(local.values(), list(filter(None, kept)))
     changes += (RuleChange(name, "delete") for name in gone)
     for change in changes:
@@ -92,12 +95,12 @@ async def _plan(
 
 def _removed(before: Sequence[Rule], after: Sequence[Rule]) -> list[str]:
     """Return the ids of the rules that are gone. A rule without a name is known by its match."""
-    kept = Counter(each.name or each.match for each in after)
+    kept = Counter(rule.name or rule.match for rule in after)
     gone = []
-    for each in before:
-        kept[each.name or each.match] -= 1
-        if kept[each.name or each.match] < 0:
-            gone.append(each.id)
+    for rule in before:
+        kept[rule.name or rule.match] -= 1
+        if kept[rule.name or rule.match] < 0:
+            gone.append(rule.id)
     return gone
 
 
@@ -164,7 +167,7 @@ async def _review(
     store: RuleStore, local: Mapping[DocumentName, LocalDocument], changes: Sequence[RuleChange]
 ) -> tuple[ChangeWarning, ...]:
     """Review all files and deletions. Those that are published already go by their numbers."""
-    texts = {name: each.checked for name, each in local.items()}
+    texts = {name: document.checked for name, document in local.items()}
     made = {e.name: (e.version and e.version.version) or texts.get(e.name) for e in changes}
     return await store.review(texts | made)
 
@@ -267,23 +270,29 @@ async def apply(
             )
         denials = await _denials(store, [local[c.name] for c in changes if c.name in local])
         if denials and not dry_run:
-            for service in sorted({each.name.service for each in changes}):
+            for service in sorted({rule_change.name.service for rule_change in changes}):
                 await print_group_advice(target, registry, service)
             raise denials[0]
         if audience is None:
-            changed = {each.name for each in changes}
+            changed = {rule_change.name for rule_change in changes}
             changes += await _wakings(
                 store, {k: v for k, v in local.items() if k not in changed}, stored
             )
         refusal = "this token is not allowed to make the change"
-        warnings = [ChangeWarning("not-allowed", f"{refusal}: {each.message}") for each in denials]
+        warnings = [
+            ChangeWarning("not-allowed", f"{refusal}: {denial.message}") for denial in denials
+        ]
         if strict or dry_run:
             warnings += await _review(store, local, changes)
             check_review(warnings, accept, strict=strict)
         elif len(changes) > 1:
             # Otherwise a node's refusal would leave half of the changes.
             risky = [change for change in changes if finder_for(change.name.item)]
-            texts = {it.name: local[it.name] for it in risky if it.name in local}
+            texts = {
+                rule_change.name: local[rule_change.name]
+                for rule_change in risky
+                if rule_change.name in local
+            }
             check_review(await _review(store, texts, risky), accept, strict=False)
         is_release = release is not None and not dry_run
         parts = Counter(change.name[:2] for change in changes)
@@ -328,7 +337,9 @@ async def apply(
         else:
             with reporting_stop(made):
                 await make_changes(changes, _ordering_of, make, on_made)
-        if (more := sum(each.is_routine for each in changes[LISTED_MAX:])) and not target.json:
+        if (
+            more := sum(rule_change.is_routine for rule_change in changes[LISTED_MAX:])
+        ) and not target.json:
             click.echo(f"published {counted(more, 'more document')}")
         if not (changes or target.json):
             click.echo(f"nothing to change in {counted(len(local), 'document')}")
@@ -340,7 +351,7 @@ async def apply(
         if not (strict or dry_run):
             warnings += await _review(store, local, changes)
         wait_s = None if dry_run else wait_s
-        documents = [each.checked.document for each in local.values()]
+        documents = [document.checked.document for document in local.values()]
         must_enforce = wait_s is not None and NOT_ENFORCED not in accept
         return await finish(
             target,
@@ -368,7 +379,7 @@ async def _release(
             local[name].checked if name in local else None,
             stored[name].newest if name in stored else 0,
         )
-        for name in (each.name for each in changes)
+        for name in (change.name for change in changes)
     ]
     numbers = await store.release(release, wanted, comment=comment)
 

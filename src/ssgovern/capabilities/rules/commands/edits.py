@@ -48,7 +48,7 @@ async def delete(
 ) -> int:
     """Delete documents, such as orders.route or lane.gray. `restore` brings one back."""
     check_one_document(if_version, documents)
-    changes = [RuleChange(DocumentName.from_title(each), "delete") for each in documents]
+    changes = [RuleChange(DocumentName.from_title(document), "delete") for document in documents]
     async with connected(target) as registry:
         store = RuleStore(registry, target.group_name, accept=accept)
         for change in changes:
@@ -57,7 +57,10 @@ async def delete(
         for change in changes:
             change.version = await store.delete(change.name, comment=comment, if_version=if_version)
             print_change(target, store, change)
-        made = {each.name: (each.version and each.version.version) or None for each in changes}
+        made = {
+            rule_change.name: (rule_change.version and rule_change.version.version) or None
+            for rule_change in changes
+        }
         return await finish(target, store, changes, wait_s, [], warnings=await store.review(made))
 
 

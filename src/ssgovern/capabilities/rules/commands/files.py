@@ -90,7 +90,7 @@ def read_documents(paths: Sequence[str]) -> dict[DocumentName, LocalDocument]:
             f"there are no rules in {', '.join(paths)}: files end in {', '.join(_SUFFIXES)}",
             field="PATH",
         )
-    check_together(found.values(), [each.checked.document for each in found.values()])
+    check_together(found.values(), [document.checked.document for document in found.values()])
     return found
 
 

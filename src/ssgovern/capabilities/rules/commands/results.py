@@ -122,15 +122,15 @@ async def unapproved(
     """Wait until the proposed changes are published. Return why some are not."""
     items, failures = store.registry.configuration, {}
     deadline_s = asyncio.get_running_loop().time() + wait_s
-    for each in changes:
-        if each.version is not None and not each.version.version:
-            item, group = each.name.item, store.group_of(each.name)
+    for change in changes:
+        if change.version is not None and not change.version.version:
+            item, group = change.name.item, store.group_of(change.name)
             try:
-                each.version = await wait_for_approval(
-                    items, item, group, each.version.proposal, deadline_s
+                change.version = await wait_for_approval(
+                    items, item, group, change.version.proposal, deadline_s
                 )
             except NotApprovedError as error:
-                failures[each.name] = error.message
+                failures[change.name] = error.message
     return failures
 
 
@@ -186,7 +186,7 @@ async def finish(
         if received > LISTED_MAX and not target.json:
             click.echo(f"{counted(received - LISTED_MAX, 'more document')}: received")
     # A trial reaches only some processes, so its wait confirms nothing about the others.
-    has_trial = any(each.version and each.version.audience for each in changes)
+    has_trial = any(change.version and change.version.audience for change in changes)
     is_waited_for = wait_s is not None and not (failures or has_trial)
     statuses = await statuses_after_change(
         store, documents, is_waited_for=is_waited_for, until_s=deadline_s
@@ -203,7 +203,7 @@ async def finish(
                 "changes": rows,
                 "not_applied": not_applied,
                 **warnings_json(warnings),
-                "statuses": [each.document() for each in statuses],
+                "statuses": [status.document() for status in statuses],
             }
         )
     else:
@@ -230,5 +230,5 @@ def _change_json(change: RuleChange) -> dict[str, object]:
 
 def warnings_json(warnings: Sequence[ChangeWarning]) -> dict[str, object]:
     """Return the JSON fields with the warnings: as sentences, and with their codes."""
-    messages = [*dict.fromkeys(each.message for each in warnings)]
-    return {"warnings": messages, "review": [each._asdict() for each in warnings]}
+    messages = [*dict.fromkeys(warning.message for warning in warnings)]
+    return {"warnings": messages, "review": [warning._asdict() for warning in warnings]}

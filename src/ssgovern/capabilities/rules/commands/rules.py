@@ -105,19 +105,31 @@ def check(
 ) -> int:
     """Check files and folders of rules, without a server."""
     found = read_documents(paths)
-    unshown = left_out((each.checked.document for each in found.values()), time.time())
-    resources = java_notes((each.checked.document for each in found.values()), time.time())
-    gaps = list(gaps_in(each.checked.document for each in found.values()))
-    documents = [each.checked.document for each in found.values()]
+    unshown = left_out(
+        (local_document.checked.document for local_document in found.values()), time.time()
+    )
+    resources = java_notes(
+        (local_document.checked.document for local_document in found.values()), time.time()
+    )
+    gaps = list(gaps_in(local_document.checked.document for local_document in found.values()))
+    documents = [local_document.checked.document for local_document in found.values()]
     warnings = [
         ChangeWarning(code, message, name.item)
         for name, local in found.items()
         for code, message in of_document(local.checked.document, time.time())
     ]
     warnings += of_documents(documents, ())
-    for gateway in dict.fromkeys(it.service for it in documents if it.kind == "entry"):
-        exposed = exposures((), [it for it in documents if it.service == gateway], time.time())
-        warnings += (it.warning(needs_acceptance=True) for it, _ in exposed if not it.is_noted)
+    for gateway in dict.fromkeys(
+        rule_document.service for rule_document in documents if rule_document.kind == "entry"
+    ):
+        exposed = exposures(
+            (),
+            [rule_document for rule_document in documents if rule_document.service == gateway],
+            time.time(),
+        )
+        warnings += (
+            hazard.warning(needs_acceptance=True) for hazard, _ in exposed if not hazard.is_noted
+        )
     check_review(warnings, accept, strict=strict)
     notes = defaultdict[str, list[str]](list)
     for warning in warnings:
@@ -140,7 +152,7 @@ def check(
         print_json(
             {
                 "documents": rows,
-                "review": [each._asdict() for each in warnings],
+                "review": [change_warning._asdict() for change_warning in warnings],
                 "not_shown_to_java": for_java,
                 "java_notes": resources,
                 "not_obeyed_by_proxies": for_proxies,
@@ -155,10 +167,10 @@ def check(
     if java:
         for line in map(str, unshown) if unshown else java_summary(documents):
             click.echo(visible(line))
-        for each in resources:
-            click.echo(f"note: {visible(each)}")
+        for resource in resources:
+            click.echo(f"note: {visible(resource)}")
     elif unshown:
-        count = counted(len({each.rule.id for each in unshown}), "rule")
+        count = counted(len({omission.rule.id for omission in unshown}), "rule")
         click.echo(f"Only for Java: Sentinel or Dubbo cannot express {count}: --java says why.")
     if proxy:
         lines = (visible(f"{rule.id}: {name} cannot obey {gap}") for rule, name, gap in gaps)
@@ -174,12 +186,14 @@ async def list_rules(target: Target, service: str | None) -> int:
     async with connected(target) as registry:
         store = await store_for_reading(target, registry, service or "")
         found = await store.stored(*((service, EVERY_SERVICE) if service else ()))
-        authors = await shown_authors(registry, (each.version.author for each in found))
+        authors = await shown_authors(
+            registry, (stored_document.version.author for stored_document in found)
+        )
     if target.json:
         rows = [
-            document(each.name.item, each.version)
-            | {"document": each.name.title, "trial": each.trial or None}
-            for each in found
+            document(stored_document.name.item, stored_document.version)
+            | {"document": stored_document.name.title, "trial": stored_document.trial or None}
+            for stored_document in found
         ]
         print_json({"documents": rows})
     elif not found:
@@ -224,7 +238,10 @@ async def show(target: Target, what: str, version: int | None) -> int:
             if version:
                 raise
             store = await store_for_reading(target, registry, what)
-            found = {each.name: each.version for each in await store.stored(what)}
+            found = {
+                stored_document.name: stored_document.version
+                for stored_document in await store.stored(what)
+            }
         else:
             store = await store_for_reading(target, registry, name.service)
             found = {name: await store.get(name, version or 0)}
@@ -232,12 +249,15 @@ async def show(target: Target, what: str, version: int | None) -> int:
         raise NotFoundError(f"there are no rules for {what}", name=what)
     if target.json:
         rows = [
-            document(name.item, each) | {"document": name.title, "content": each.text}
-            for name, each in found.items()
+            document(name.item, config_version)
+            | {"document": name.title, "content": config_version.text}
+            for name, config_version in found.items()
         ]
         print_json({"documents": rows})
     else:
-        click.echo("\n---\n".join(each.text.rstrip() for each in found.values()))
+        click.echo(
+            "\n---\n".join(config_version.text.rstrip() for config_version in found.values())
+        )
     return EXIT_OK
 
 
@@ -250,9 +270,9 @@ async def history(target: Target, title: str) -> int:
     async with connected(target) as registry:
         group = (await store_for_reading(target, registry, name.service)).group_of(name)
         found = await registry.configuration.history(name.item, group=group)
-        authors = await shown_authors(registry, (each.author for each in found))
+        authors = await shown_authors(registry, (version.author for version in found))
     if target.json:
-        print_json({"versions": [document(name.item, each) for each in found]})
+        print_json({"versions": [document(name.item, version) for version in found]})
     else:
         rows = [
             (str(v.version), published_at(v), authors[v.author] or "-", describe(v)) for v in found
@@ -286,10 +306,10 @@ async def followers(target: Target, service: str) -> int:
             }
             for client, versions, problem in found
         ]
-        print_json({"followers": rows, "statuses": [each.document() for each in statuses]})
+        print_json({"followers": rows, "statuses": [status.document() for status in statuses]})
         return EXIT_OK
     print_statuses(statuses)
-    if not found and any(each.enforcing for each in statuses):
+    if not found and any(status.enforcing for status in statuses):
         # Sentinel and collectors enforce rules without being among these clients.
         return EXIT_OK
     click.echo("\n" * bool(statuses), nl=False)
@@ -386,7 +406,11 @@ async def explain_call(
         ip=ip,
         lane=lane,
     )
-    local = [each.checked.document for each in read_documents(paths).values()] if paths else []
+    local = (
+        [local_document.checked.document for local_document in read_documents(paths).values()]
+        if paths
+        else []
+    )
     statuses: list[RuleStatus] = []
     if not service:
         host = host or request.header("host") or ""
@@ -407,8 +431,8 @@ async def explain_call(
         print_json({"steps": steps, "result": found.result, "statuses": documents})
         return EXIT_OK
     rows = [
-        (Cell(each.step, "strong"), each.rule or "-", _left(each.instances), each.outcome)
-        for each in found.steps
+        (Cell(step.step, "strong"), step.rule or "-", _left(step.instances), step.outcome)
+        for step in found.steps
     ]
     print_table(("STEP", "RULE", "INSTANCES", "OUTCOME"), rows)
     click.echo(f"Result: {visible(found.result)}.")
@@ -450,15 +474,15 @@ async def _from_outside(
             return found, []
         survey = RuleSurvey(RuleStore(registry, target.group_name), now_s)
         statuses: dict[str, RuleStatus] = {}
-        for each in filter(None, (gateway, service)):
-            statuses |= {e.rule: e for e in await survey.of_explained(each, found, local)}
+        for name in filter(None, (gateway, service)):
+            statuses |= {e.rule: e for e in await survey.of_explained(name, found, local)}
         return found, [*statuses.values()]
 
 
 def _imagined(instances: Sequence[str]) -> list[Instance]:
     found = []
     for given in instances:
-        labels = [each.partition("=") for each in given.split(",") if each]
+        labels = [part.partition("=") for part in given.split(",") if part]
         if not all(name and equals for name, equals, _ in labels):
             raise click.BadParameter(f"{given!r} is not KEY=VALUE,...", param_hint="--instance")
         metadata = {name.strip(): value.strip() for name, _, value in labels}
@@ -566,10 +590,10 @@ def import_rules(
 
 def _warn_of_lost(text: str) -> None:
     """Name the imported rules that an application with Sentinel would not get back."""
-    documents = [check_text(each).document for _, each in split_documents(text)]
-    for each in left_out(documents, time.time()):
-        if each.library == "Sentinel":
-            click.echo(f"only if you keep Sentinel: {visible(str(each))}", err=True)
+    documents = [check_text(document_text).document for _, document_text in split_documents(text)]
+    for omission in left_out(documents, time.time()):
+        if omission.library == "Sentinel":
+            click.echo(f"only if you keep Sentinel: {visible(str(omission))}", err=True)
 
 
 async def _why_unknown(registry: Registry, group: str, service: str) -> str:
@@ -577,7 +601,7 @@ async def _why_unknown(registry: Registry, group: str, service: str) -> str:
     if service == EVERY_SERVICE or await registry.get(service, group=group):
         return ""
     try:
-        near = near_services(service, group, [each.key for each in await registry.services()])
+        near = near_services(service, group, [summary.key for summary in await registry.services()])
     except PermissionDeniedError:
         near = []
     return "" if "." in service and not near else unknown_service(service, near)

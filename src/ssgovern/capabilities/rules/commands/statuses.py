@@ -39,7 +39,7 @@ async def statuses_after_change(
     while True:
         survey = RuleSurvey(store, time.time())
         found = await survey.of_documents(documents, is_delivered=is_waited_for)
-        causes = {each.cause for status in found for each in status.shortfalls}
+        causes = {shortfall.cause for status in found for shortfall in status.shortfalls}
         awaited = causes & {"overridden", "collector-down"} if is_waited_for else set()
         is_behind = "behind" in causes or awaited
         is_slow = "collector-down" in awaited or unread_by_sentinel(found)
@@ -53,10 +53,12 @@ async def statuses_after_change(
 def unread_by_sentinel(statuses: Iterable[RuleStatus]) -> dict[str, str]:
     """Return the title of each document that a connected data source lacks, with the reason."""
     return {
-        status.rule.partition("#")[0]: f"Sentinel in {each.named} has not read {each.detail}"
+        status.rule.partition("#")[
+            0
+        ]: f"Sentinel in {shortfall.named} has not read {shortfall.detail}"
         for status in statuses
-        for each in status.shortfalls
-        if each.cause == "behind" and each.detail
+        for shortfall in status.shortfalls
+        if shortfall.cause == "behind" and shortfall.detail
     }
 
 
@@ -75,17 +77,19 @@ def unenforced(statuses: Iterable[RuleStatus]) -> dict[str, str]:
 def print_after_change(statuses: Iterable[RuleStatus], *, is_waited_for: bool) -> None:
     """Warn of the rules that some process does not enforce. Only a wait can confirm the others."""
     statuses = list(statuses)
-    _print_examples((each for each in statuses if each.is_faulty), is_warning=True)
-    rest = (each for each in statuses if not each.is_faulty)
+    _print_examples((status for status in statuses if status.is_faulty), is_warning=True)
+    rest = (status for status in statuses if not status.is_faulty)
     _print_examples(e for e in rest if is_waited_for or (e.shortfalls and not e.is_idle))
 
 
 def _print_examples(statuses: Iterable[RuleStatus], *, is_warning: bool = False) -> None:
     alike: dict[tuple[str, frozenset[str]], list[RuleStatus]] = {}
-    for each in statuses:
-        alike.setdefault((each.words, frozenset(e.cause for e in each.shortfalls)), []).append(each)
+    for status in statuses:
+        alike.setdefault((status.words, frozenset(e.cause for e in status.shortfalls)), []).append(
+            status
+        )
     for (words, _), some in alike.items():
-        is_few = len({each.rule.partition("#")[0] for each in some}) <= _ALIKE_MAX
+        is_few = len({status.rule.partition("#")[0] for status in some}) <= _ALIKE_MAX
         print_statuses(some if is_few else some[:_EXAMPLES], is_warning=is_warning)
         if not is_few:
             more = f"{len(some) - _EXAMPLES} more rules are {words} likewise: --json lists them all"
@@ -95,17 +99,17 @@ def _print_examples(statuses: Iterable[RuleStatus], *, is_warning: bool = False)
 def print_statuses(statuses: Iterable[RuleStatus], *, is_warning: bool = False) -> None:
     """Print each status with its reasons. Rules of a document with the same one share a line."""
     groups: dict[tuple[str, RuleStatus], list[str]] = {}
-    for each in statuses:
-        groups.setdefault((each.rule.partition("#")[0], each._replace(rule="")), []).append(
-            each.rule
-        )
+    for rule_status in statuses:
+        groups.setdefault(
+            (rule_status.rule.partition("#")[0], rule_status._replace(rule="")), []
+        ).append(rule_status.rule)
     for (title, status), rules in groups.items():
-        names = ", ".join(each.partition("#")[2] for each in rules[:_RULES_MAX])
+        names = ", ".join(rule.partition("#")[2] for rule in rules[:_RULES_MAX])
         more = f" (+{len(rules) - _RULES_MAX})" if len(rules) > _RULES_MAX else ""
         line = f"{'warning: ' * is_warning}{title}#{names}{more}: {status.words}"
         if status.enforcing and not status.shortfalls:
             line += f" by {status.enforcers}"
         elif status.enforcing:
             line += f"; enforced by {status.enforcers}"
-        for text in (line, *(f"  {each}" for each in status.shortfalls)):
+        for text in (line, *(f"  {shortfall}" for shortfall in status.shortfalls)):
             click.echo(visible(text), err=is_warning)

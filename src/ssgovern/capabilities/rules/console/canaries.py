@@ -54,7 +54,7 @@ def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanaryS
     sides = [
         CanarySide(
             f"weight.{index}",
-            version or flow({name: one_or_list(list(each)) for name, each in to}),
+            version or flow({name: one_or_list(list(patterns)) for name, patterns in to}),
             weight,
             running.get(version, 0) if version else None,
         )
@@ -66,12 +66,12 @@ def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanaryS
             for version, count in sorted(running.items())[:VERSIONS_MAX]
             if version and is_literal(version) and version not in named
         ]
-    total = sum(each.weight for each in sides)
+    total = sum(side.weight for side in sides)
     if not total or (rule is not None and total >= 100):
         return sides
-    weights = [each.weight * 100 // total for each in sides]
+    weights = [side.weight * 100 // total for side in sides]
     weights[weights.index(max(weights))] += 100 - sum(weights)
-    return [each._replace(weight=weight) for each, weight in zip(sides, weights, strict=True)]
+    return [side._replace(weight=weight) for side, weight in zip(sides, weights, strict=True)]
 
 
 def with_weights(rule: Plain, texts: Mapping[str, str]) -> Plain:
@@ -81,11 +81,11 @@ def with_weights(rule: Plain, texts: Mapping[str, str]) -> Plain:
     one destination, few users then have to move to a different one.
     """
     split = as_list(rule.get("split", [{"to": rule["to"]}] if "to" in rule else []))
-    split = [{**each, "weight": _weight(texts, f"weight.{i}")} for i, each in enumerate(split)]
+    split = [{**part, "weight": _weight(texts, f"weight.{i}")} for i, part in enumerate(split)]
     for name in texts:
         if name.startswith("version.") and (weight := _weight(texts, name)):
             split.append({"to": {"version": name.removeprefix("version.")}, "weight": weight})
-    kept = {name: each for name, each in rule.items() if name != "to"} or {"name": "canary"}
+    kept = {name: value for name, value in rule.items() if name != "to"} or {"name": "canary"}
     return filled((STICKY,), {**kept, "split": split}, texts)
 
 

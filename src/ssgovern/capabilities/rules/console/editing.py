@@ -160,7 +160,7 @@ async def review(site: Site, call: ConsoleCall) -> Response:
     """
     queries = RuleQueries(site, call, rules_key(**call.names))
     opened, texts = _name_in(queries, call.query), await _form(call)
-    began, position = (_number(call.query.get(each, "")) for each in ("version", "rule"))
+    began, position = (_number(call.query.get(parameter, "")) for parameter in ("version", "rule"))
     is_form, found = "rule" in call.query, RuleReview(opened)
     is_deleting = "delete" in call.query and position > 0 and opened.kind != "lane"
     if opened.kind == "lane" and not began:
@@ -205,7 +205,7 @@ async def review(site: Site, call: ConsoleCall) -> Response:
             found = found._replace(text=found.text.replace("\n", "\r\n"))
         await store.try_publish(checked)
         statuses = await queries.survey(store, as_user=True).of_documents([checked.document])
-        doubtful = tuple(each for each in statuses if each.is_faulty or each.is_unchecked)
+        doubtful = tuple(status for status in statuses if status.is_faulty or status.is_unchecked)
         found = found._replace(unenforced=doubtful)
         stored = ItemsFor.request(site, call.scope)
         replaced = await replacement_warnings(call, stored, [queries.item_of(checked.name)])
@@ -300,7 +300,7 @@ async def _present(
 
     Raises RevisionConflictError if the document has a trial, because an edit would end that trial.
     """
-    listed = [each for each in await store.listed(name.service) if each.name == name]
+    listed = [document for document in await store.listed(name.service) if document.name == name]
     if listed and listed[0].trial:
         sentence = call.renderer.say("trial_first", n=listed[0].trial, name=name.title)
         raise RevisionConflictError(sentence)
@@ -344,9 +344,9 @@ async def _document_of_entry(
     queries: RuleQueries, store: RuleStore, opened: DocumentName, texts: Mapping[str, str]
 ) -> DocumentName:
     present = {
-        each.name: next((getattr(rule, "hosts", ()) for rule in each.document.rules), ())
-        for each in await store.beside([opened])
-        if each.document and each.name.kind == "entry" and queries.may_edit(each.name)
+        document.name: next((getattr(rule, "hosts", ()) for rule in document.document.rules), ())
+        for document in await store.beside([opened])
+        if document.document and document.name.kind == "entry" and queries.may_edit(document.name)
     }
     return placing.document_for(opened, forms.filled((HOSTS,), {}, texts).get("hosts"), present)
 
@@ -384,7 +384,7 @@ async def _wanted(
     else:
         versions = await form_view.running_versions(queries, name)
         rule = dict(forms.filled(FORMS[name.kind], before | _hosts_of(opened), texts, versions))
-    hosts, head = rule.pop("hosts", None), {k: each for k, each in data.items() if k != "rules"}
+    hosts, head = rule.pop("hosts", None), {k: value for k, value in data.items() if k != "rules"}
     if (hosts != opened.get("hosts")) if position else not rules:
         if len(rules) > 1:
             raise InvalidArgumentError(call.renderer.say("rules_hosts_shared"), field="hosts")

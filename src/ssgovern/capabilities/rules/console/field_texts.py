@@ -99,16 +99,16 @@ _CHOICES = {
 
 
 def _texts_of(kind: str) -> Iterator[tuple[str, Text]]:
-    for each in FORMS[kind]:
-        texts = _FIELDS.get(f"{kind}_{each.name}") or _FIELDS.get(each.name)
-        label, help_ = texts or field_at(kind, each.path)[2:]
+    for field in FORMS[kind]:
+        texts = _FIELDS.get(f"{kind}_{field.name}") or _FIELDS.get(field.name)
+        label, help_ = texts or field_at(kind, field.path)[2:]
         for what, text in (("field", label), ("help", help_)):
             if text.en:
-                yield f"rules_{what}_{kind}_{each.name}", text
+                yield f"rules_{what}_{kind}_{field.name}", text
 
 
 TEXTS = {
     **{key: texts for kind in FORMS for key, texts in _texts_of(kind)},
-    **{f"rules_group_{name}": each for name, each in _GROUPS.items()},
-    **{f"rules_choice_{name}": each for name, each in _CHOICES.items()},
+    **{f"rules_group_{name}": text for name, text in _GROUPS.items()},
+    **{f"rules_choice_{name}": text for name, text in _CHOICES.items()},
 }

@@ -40,7 +40,7 @@ class RuleField(NamedTuple):
 
 
 def _group(name: str, *fields: RuleField) -> tuple[RuleField, ...]:
-    return tuple(each._replace(group=name) for each in fields)
+    return tuple(field._replace(group=name) for field in fields)
 
 
 _KEYS = ("header:x-user", "cookie:uid")
@@ -214,7 +214,11 @@ def _form_of(kind: str) -> tuple[RuleField, ...]:
     ]
     for name, field in declared_fields().items():
         its_kind, *path = name.split(".")
-        if its_kind != kind or any(each.path == tuple(path) for each in form) or field.fields:
+        if (
+            its_kind != kind
+            or any(rule_field.path == tuple(path) for rule_field in form)
+            or field.fields
+        ):
             continue
         outer = field_at(kind, (path[0],))
         # A mirror needs its labels, which have no place in a line of text.

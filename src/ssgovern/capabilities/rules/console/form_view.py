@@ -48,7 +48,7 @@ async def shown_groups(
     shares_hosts: bool,
 ) -> dict[str, list[ShownField]]:
     """Return a form's fields by group. `given` are the first texts of a new rule."""
-    wanted = {each.existing for each in FORMS[name.kind]}
+    wanted = {rule_field.existing for rule_field in FORMS[name.kind]}
     existing: dict[str, Sequence[str]] = {
         "services": await queries.services() if "services" in wanted else (),
         "versions": sorted({*await running_versions(queries, name)} - {""}),
@@ -63,7 +63,7 @@ async def shown_groups(
             is_locked = True
         choices: Sequence[object] = existing.get(field.existing, field.choices)
         if field.type == "choice":
-            choices = [(each, _choice(renderer, each)) for each in field.choices]
+            choices = [(choice, _choice(renderer, choice)) for choice in field.choices]
         source = f"/telemetry/choices/{part(queries.key.namespace)}/{part(name.service)}"
         groups.setdefault(field.group, []).append(
             ShownField(
@@ -90,8 +90,10 @@ async def running_versions(queries: RuleQueries, name: DocumentName) -> Sequence
 
 async def _hosts(queries: RuleQueries) -> list[str]:
     found = await queries.documents()
-    documents = () if isinstance(found, SsGovernError) else (each.document for each in found)
-    rules = (rule for each in documents if each for rule in each.rules)
+    documents = (
+        () if isinstance(found, SsGovernError) else (document.document for document in found)
+    )
+    rules = (rule for document in documents if document for rule in document.rules)
     return sorted({host for rule in rules for host in getattr(rule, "hosts", ())})
 
 
@@ -115,8 +117,8 @@ def in_form(renderer: Renderer, kind: str, error: InvalidArgumentError) -> Inval
     if needs := _NEEDS.get(problem):
         problem = renderer.say(f"rules_needs_{needs}")
     problem = renderer.fault(InvalidArgumentError(problem))
-    for quoted, each in forms.fields_named(fields, error).items():
-        problem = problem.replace(quoted, f"“{_text(renderer, 'field', kind, each)}”")
+    for quoted, rule_field in forms.fields_named(fields, error).items():
+        problem = problem.replace(quoted, f"“{_text(renderer, 'field', kind, rule_field)}”")
     if (field := forms.field_at(fields, error)) is None:
         return InvalidArgumentError(problem)
     label = _text(renderer, "field", kind, field)

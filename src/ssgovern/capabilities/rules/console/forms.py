@@ -59,7 +59,7 @@ def shown(field: RuleField, rule: Plain) -> str:
         case "pairs":
             return ", ".join(f"{n}={text(e)}" for n in sorted(value) for e in as_list(value[n]))
         case "weights" if isinstance(value, list):
-            return ", ".join(f"{text(each['to'])}={text(each['weight'])}" for each in value)
+            return ", ".join(f"{text(side['to'])}={text(side['weight'])}" for side in value)
         case _:
             return ", ".join(map(text, as_list(value)))
 
@@ -76,25 +76,25 @@ def is_locked(field: RuleField, rule: Plain) -> bool:
     if field.type == "pairs":
         if any("=" in name or _COMMA.search(name) for name in value):
             return True
-        value = [each for values in value.values() for each in as_list(values)]
-    parts = [text(each["to"] if isinstance(each, dict) else each) for each in as_list(value)]
-    return any(_COMMA.search(each) or each != each.strip() for each in parts)
+        value = [element for values in value.values() for element in as_list(values)]
+    parts = [text(side["to"] if isinstance(side, dict) else side) for side in as_list(value)]
+    return any(_COMMA.search(part) or part != part.strip() for part in parts)
 
 
 def not_shown(fields: tuple[RuleField, ...], rule: Plain) -> list[str]:
     """Name the parts of a rule that only its YAML can change."""
-    paths = [each.path for each in fields if not is_locked(each, rule)]
+    paths = [field.path for field in fields if not is_locked(field, rule)]
 
     def walk(value: Any, path: DataPath) -> Iterator[str]:
-        below = [each[len(path) :] for each in paths if each[: len(path)] == path]
+        below = [other[len(path) :] for other in paths if other[: len(path)] == path]
         if not below:
             yield ".".join(str(e + 1) if isinstance(e, int) else e for e in path)
         elif all(below):
             parts = enumerate(as_list(value)) if below[0][0] == 0 else value.items()
-            for step, each in parts:
-                yield from walk(each, (*path, step))
+            for step, child in parts:
+                yield from walk(child, (*path, step))
 
-    return [each for each in walk(_spelled_out(rule), ()) if each != "kind"]
+    return [path for path in walk(_spelled_out(rule), ()) if path != "kind"]
 
 
 def filled(
@@ -108,7 +108,7 @@ def filled(
     `versions` are those that run, to one of which a split may send the remaining calls.
     """
     texts, changed, is_split = with_routes_split(texts), rule, False
-    for field in (each for each in fields if not is_locked(each, rule)):
+    for field in (rule_field for rule_field in fields if not is_locked(rule_field, rule)):
         given = texts.get(field.name, "false" if field.type in ("flag", "section") else "").strip()
         if field.required and not given:
             raise InvalidArgumentError(InputProblem.REQUIRED(), field=field.name)
@@ -122,7 +122,7 @@ def filled(
         except InvalidArgumentError as error:
             raise InvalidArgumentError(error.message, field=field.name) from None
         changed = _with(_spelled_out(changed), field.path, value) or {}
-    if is_split or (not rule and any(each.type == "split" for each in fields)):
+    if is_split or (not rule and any(rule_field.type == "split" for rule_field in fields)):
         changed = _with_split(changed, texts, versions)
     is_short = changed.get("auth") == _ANY_KEY and rule.get("auth") != _ANY_KEY
     return changed | {"auth": "keys"} if is_short else changed
@@ -130,14 +130,14 @@ def filled(
 
 def with_routes_split(texts: Mapping[str, str]) -> Mapping[str, str]:
     """Read paths that are written as telemetry names routes, such as `GET /stock/<int:id>`."""
-    paths = [each.strip() for each in _COMMA.split(texts.get("path", "")[:FIELD_CHARS_MAX])]
-    routes = [_ROUTE.fullmatch(each) for each in paths]
+    paths = [part.strip() for part in _COMMA.split(texts.get("path", "")[:FIELD_CHARS_MAX])]
+    routes = [_ROUTE.fullmatch(path) for path in paths]
     if not any(routes):
         return texts
-    methods = {each[1] if each else "" for each in routes}
+    methods = {match[1] if match else "" for match in routes}
     if len(methods | ({texts.get("method", "").strip().upper()} - {""})) > 1:
         raise InvalidArgumentError(InputProblem.MIXED_METHODS(), field="path")
-    templates = (_VARIABLE.sub(_template_of, each[2]) for each in routes if each)
+    templates = (_VARIABLE.sub(_template_of, match[2]) for match in routes if match)
     return {**texts, "method": methods.pop(), "path": ", ".join(templates)}
 
 
@@ -175,7 +175,7 @@ def fields_named(
 
 
 def _names_in(field: RuleField) -> list[str]:
-    return [each for each in field.path if isinstance(each, str)]
+    return [step for step in field.path if isinstance(step, str)]
 
 
 def _at(rule: Plain, path: DataPath) -> Any:
@@ -210,7 +210,7 @@ def _completed(field: RuleField, given: str, texts: Mapping[str, str]) -> str:
 
 
 def _value(field: RuleField, given: str) -> Any:
-    parts = [each.strip() for each in _COMMA.split(given) if each.strip()]
+    parts = [part.strip() for part in _COMMA.split(given) if part.strip()]
     match field.type:
         case "flag":
             return given == "true"
@@ -225,14 +225,14 @@ def _value(field: RuleField, given: str) -> Any:
             return one_or_list(parts)
         case "pairs":
             found: dict[str, list[str]] = {}
-            for each in parts:
-                name, *value = re.split("[=]" if "=" in each else "[:：]", each, maxsplit=1)
+            for part in parts:
+                name, *value = re.split("[=]" if "=" in part else "[:：]", part, maxsplit=1)
                 if not value:
                     raise InvalidArgumentError(InputProblem.NO_PAIR(f"{name!r:.80}"))
                 found.setdefault(name.strip(), []).append(value[0].strip())
             return {name: one_or_list(values) for name, values in found.items()}
         case "weights" if re.search(r"=\s*[0-9]+\s*([,，、]|$)", given):
-            return [_weighted(each) for each in parts]
+            return [_weighted(part) for part in parts]
         case "json":
             if given.count("[") + given.count("{") > 100:
                 raise InvalidArgumentError("the JSON has too many parts for a form: edit the YAML")
@@ -262,7 +262,7 @@ def _with(data: Any, path: DataPath, value: Any) -> Any:
         if isinstance(data, dict):
             return _with(data, rest, value)
         first, *others = data or [None]
-        return [each for each in (_with(first, rest, value), *others) if each] or None
+        return [element for element in (_with(first, rest, value), *others) if element] or None
     fields = dict(data or {})
     fields[step] = _with(fields.get(step), rest, value)
     if fields[step] is None:
@@ -286,8 +286,8 @@ def one_or_list(values: list[str]) -> str | list[str]:
 def _split_texts(rule: Plain) -> dict[str, str] | None:
     """Return the texts of a route to one version or two; None if they cannot describe it."""
     sides = as_list(rule.get("split", [{"to": rule["to"], "weight": 100}] if "to" in rule else []))
-    names = [each["to"].get("version") if len(each["to"]) == 1 else None for each in sides]
-    weights = [whole(0)(each["weight"]) for each in sides]
+    names = [side["to"].get("version") if len(side["to"]) == 1 else None for side in sides]
+    weights = [whole(0)(side["weight"]) for side in sides]
     if len(sides) > 2 or not all(isinstance(e, str) and e and e.isprintable() for e in names):
         return None
     if len(sides) < 2:
@@ -300,7 +300,7 @@ def _split_texts(rule: Plain) -> dict[str, str] | None:
 
 def _with_split(rule: Plain, texts: Mapping[str, str], versions: Collection[str]) -> Plain:
     version, percent, rest = (texts.get(e, "").strip() for e in ("version", "percent", "rest"))
-    kept = {name: each for name, each in rule.items() if name not in ("to", "split")}
+    kept = {name: value for name, value in rule.items() if name not in ("to", "split")}
     if not version:
         raise InvalidArgumentError(InputProblem.REQUIRED(), field="version")
     percent = unicodedata.normalize("NFKC", percent).removesuffix("%").strip() or "100"
@@ -319,4 +319,7 @@ def _with_split(rule: Plain, texts: Mapping[str, str], versions: Collection[str]
     weight = round(float(percent) * total / 100)
     # The chosen version comes last, so that in a sticky split it keeps its users as it grows.
     sides = (rest, total - weight), (version, weight)
-    return {**kept, "split": [{"to": {"version": name}, "weight": each} for name, each in sides]}
+    return {
+        **kept,
+        "split": [{"to": {"version": name}, "weight": side_weight} for name, side_weight in sides],
+    }

@@ -52,11 +52,11 @@ async def listing(site: Site, call: ConsoleCall) -> View:
     fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     wanted = filters.q.strip().casefold()
     listed = [] if isinstance(found, SsGovernError) else found
-    listed = [each for each in listed if wanted in each.name.title.casefold()]
+    listed = [document for document in listed if wanted in document.name.title.casefold()]
     first, last = filters.first, filters.first + limits.CONSOLE_PAGE
     lines = (
-        (dom_id("d", *each.name), renderer.piece("rules_document_row", queries, each, ""))
-        for each in listed[first:last]
+        (dom_id("d", *document.name), renderer.piece("rules_document_row", queries, document, ""))
+        for document in listed[first:last]
     )
     add_list(view, "documents", lines)
 
@@ -86,7 +86,7 @@ async def new_rule(site: Site, call: ConsoleCall) -> Response:
     if site.access is not None:
         site.access.check_somewhere(call.who, "config-publish")
     queries = RuleQueries(site, call, _key_in_query(call, EVERY_SERVICE))
-    kinds = [each for each in _OF_SERVICE if each == call.query.get("kind")] or _OF_SERVICE
+    kinds = [kind for kind in _OF_SERVICE if kind == call.query.get("kind")] or _OF_SERVICE
     services = await queries.services()
     values: dict[str, object] = {"key": queries.key, "kinds": kinds, "services": services}
     return site.whole(call, "rules_new", "rules", values)
@@ -133,8 +133,11 @@ async def service(site: Site, call: ConsoleCall) -> View:
     view.pieces["config-waiting"] = renderer.piece("config_waiting", waiting)
     view.pieces["rules-table"] = await _table(site, call, queries, found)
     lines = (
-        (dom_id("d", *each.name), renderer.piece("rules_document_row", queries, each, each.text))
-        for each in documents
+        (
+            dom_id("d", *document.name),
+            renderer.piece("rules_document_row", queries, document, document.text),
+        )
+        for document in documents
     )
     add_list(view, "documents", lines)
     if queries.may_see_service():
@@ -179,7 +182,7 @@ async def _table(
     if service == EVERY_SERVICE:
         names = [*(names[:-1] if call.names else ()), DocumentName(service, "lane", "new")]
     forms = {
-        each.kind: _form_url(queries.key, each.kind) for each in filter(queries.may_edit, names)
+        name.kind: _form_url(queries.key, name.kind) for name in filter(queries.may_edit, names)
     }
     return call.renderer.piece(
         "rules_table",
@@ -229,7 +232,7 @@ def _pairs(text: str) -> dict[str, str]:
     """Read lines of `name=value` or `name: value`."""
     found = {}
     for line in filter(None, map(str.strip, text.splitlines())):
-        at = min((line.index(each) for each in "=:" if each in line), default=0)
+        at = min((line.index(separator) for separator in "=:" if separator in line), default=0)
         if not at:
             raise InvalidArgumentError(InputProblem.NO_PAIR_ON_LINE(repr(line[:100])))
         found[line[:at].strip()] = line[at + 1 :].strip()

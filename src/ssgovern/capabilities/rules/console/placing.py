@@ -27,7 +27,7 @@ def index_for(document: Plain, rule: Plain) -> int:
     except RuleSyntaxError:
         return len(rules)  # The check of the whole document reports the error.
     is_wider = (covers(e.match, new.match) and not covers(new.match, e.match) for e in present)
-    return next((index for index, each in enumerate(is_wider) if each), len(rules))
+    return next((index for index, wider in enumerate(is_wider) if wider), len(rules))
 
 
 def document_for(
@@ -41,10 +41,10 @@ def document_for(
         wanted = sorted({*entry_parsing.hosts(hosts)}) if hosts else []
     except RuleSyntaxError as error:
         raise InvalidArgumentError(error.problem, field="hosts") from None
-    alike = [name for name, each in present.items() if sorted(each) == wanted]
+    alike = [name for name, values in present.items() if sorted(values) == wanted]
     if opened in alike or (opened not in present and (opened.part or not wanted)):
         return opened
     stem = re.sub("[^a-z0-9]+", "-", wanted[0]).strip("-")[:28] if wanted else ""
     stem = stem or "any-host"
     names = (opened._replace(part=stem if n == 1 else f"{stem}-{n}") for n in count(1))
-    return alike[0] if alike else next(each for each in names if each not in present)
+    return alike[0] if alike else next(name for name in names if name not in present)

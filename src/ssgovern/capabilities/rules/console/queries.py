@@ -121,7 +121,7 @@ class RuleQueries:
         found = await self._call.queries.fetch(("rules-all", *self.key[:2]), ask)
         if isinstance(found, SsGovernError):
             return found
-        return [each for each in found if self.may_see(each.name)]
+        return [document for document in found if self.may_see(document.name)]
 
     async def documents(self) -> list[StoredDocument] | SsGovernError:
         """Return the documents that apply to the service.
@@ -139,20 +139,22 @@ class RuleQueries:
         async def ask_texts() -> list[StoredDocument]:
             return await (await self._shared_store()).read(listed)
 
-        versions = tuple((each.name, each.version.version, each.trial) for each in listed)
+        versions = tuple(
+            (document.name, document.version.version, document.trial) for document in listed
+        )
         found = await self._call.queries.fetch(("rules", self.key, versions), ask_texts, lasts=True)
         if isinstance(found, SsGovernError):
             return found
-        return [each for each in found if self.may_see(each.name)]
+        return [document for document in found if self.may_see(document.name)]
 
     async def waiting(self, *services: str) -> list[pb.ConfigProposal]:
         """Return the changes that await approval, for the named services or else for all."""
         shared = self._stored.unrestricted()
         return [
-            each
+            proposal
             for group in dict.fromkeys((self.key.group, DEFAULT_GROUP))
-            for each in await waiting_in(self._call, shared, self.key.namespace, group)
-            if (name := DocumentName.from_item(each.item.service))
+            for proposal in await waiting_in(self._call, shared, self.key.namespace, group)
+            if (name := DocumentName.from_item(proposal.item.service))
             and (not services or name.service in services)
             and self.item_of(name).group == group
             and self.may_see(name)
@@ -173,7 +175,7 @@ class RuleQueries:
         """Return some of the services of the group that the user may see."""
         summary, now_ms = self._site.summary, self._site.backend.runtime.wall_ms()
         await summary.collect(now_ms, limits.CONSOLE_RENDER_WAIT_MS / 1000.0)
-        keys = (each.key for each in summary.of_namespace(self.key.namespace))
+        keys = (counts.key for counts in summary.of_namespace(self.key.namespace))
         seen = (e.service for e in keys if e.group == self.key.group and self.may_read(e))
         return [*islice(seen, _SERVICES_MAX)]
 
@@ -195,14 +197,14 @@ class RuleQueries:
         async def ask() -> list[RuleStatus]:
             return await self.survey(await self._shared_store()).of_stored(documents, service)
 
-        versions = tuple((each.name, each.version.version) for each in documents)
+        versions = tuple((document.name, document.version.version) for document in documents)
         fresh_s = _WIDE_FRESH_S if service == EVERY_SERVICE else _VERSIONS_FRESH_S
         cache_key = "rules-statuses", self.key, versions
         found = await self._call.queries.fetch(cache_key, ask, fresh_s=fresh_s)
         if isinstance(found, SsGovernError):
             return {}
         may_see = who is None or "read" in who.everywhere or self.may_see_service()
-        return {each.rule: each if may_see else each.without_names() for each in found}
+        return {status.rule: status if may_see else status.without_names() for status in found}
 
     def survey(self, store: RuleStore, *, as_user: bool = False) -> RuleSurvey:
         """Return a survey of all processes, or of those that the user may see."""

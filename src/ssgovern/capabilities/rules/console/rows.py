@@ -70,9 +70,12 @@ def written_rules(document: forms.Plain) -> list[forms.Plain]:
 
 def rule_rows(documents: Sequence[StoredDocument], now_s: float) -> list[RuleRow]:
     """Return all rules in the order in which they are applied to a call."""
-    readable = {each.name.title: each for each in documents if each.document is not None}
+    readable = {
+        document.name.title: document for document in documents if document.document is not None
+    }
     written = {
-        title: written_rules(as_written(each.version.compiled)) for title, each in readable.items()
+        title: written_rules(as_written(document.version.compiled))
+        for title, document in readable.items()
     }
     rows = [
         RuleRow(
@@ -81,9 +84,9 @@ def rule_rows(documents: Sequence[StoredDocument], now_s: float) -> list[RuleRow
             written[rule.document][rule.position - 1],
             "on" if rule.in_force(now_s) else "ended" if rule.on else "off",
         )
-        for rule in in_order(filter(None, (each.document for each in readable.values())))
+        for rule in in_order(filter(None, (document.document for document in readable.values())))
     ]
-    return sorted(rows, key=lambda each: KINDS.index(each.stored.name.kind))
+    return sorted(rows, key=lambda row: KINDS.index(row.stored.name.kind))
 
 
 def canary_rows(
@@ -112,32 +115,36 @@ def canary_rows(
     ]
     if not found:
         name = DocumentName(service, "route")
-        version = next((each.version.version for each in documents if each.name == name), 0)
+        version = next(
+            (document.version.version for document in documents if document.name == name), 0
+        )
         found = [CanaryRow(name, version, 0, "", "", canaries.sides_of(None, running))]
-    steered = {each.name for each in documents if each.is_of_rollout}
-    return [each for each in found if len(each.sides) > 1 and each.name not in steered]
+    steered = {document.name for document in documents if document.is_of_rollout}
+    return [row for row in found if len(row.sides) > 1 and row.name not in steered]
 
 
 def follower_rows(
     followers: Iterable[RuleFollower], documents: Sequence[StoredDocument]
 ) -> list[FollowerRow]:
     """Return a row for each client. Clients with a problem come first, then outdated ones."""
-    present = {each.name.title: each.version.version for each in documents}
-    read = [each.document for each in documents if each.document]
-    needed = {name for each in read for name in features_of(each)}
+    present = {document.name.title: document.version.version for document in documents}
+    read = [document.document for document in documents if document.document]
+    needed = {name for document in read for name in features_of(document)}
 
     def lacked(features: Sequence[str], service: str) -> list[str]:
-        gaps = {gap.name for each in read for gap in unobeyed(each, features, service)}
+        gaps = {gap.name for document in read for gap in unobeyed(document, features, service)}
         return sorted((needed - {*features}) | gaps)
 
     rows = [
         FollowerRow(
-            each,
+            follower,
             # A client with a higher version is not outdated: that version is on trial, or was
             # published after this page's data was read.
-            [title for title, used in each.versions.items() if used < present.get(title, 0)],
-            lacked(each.client.features, each.client.service) if each.client.features else [],
+            [title for title, used in follower.versions.items() if used < present.get(title, 0)],
+            lacked(follower.client.features, follower.client.service)
+            if follower.client.features
+            else [],
         )
-        for each in sorted(followers, key=lambda each: each.client.client_name)
+        for follower in sorted(followers, key=lambda follower: follower.client.client_name)
     ]
     return sorted(rows, key=lambda e: (not (e.follower.problem or e.unknown), not e.behind))

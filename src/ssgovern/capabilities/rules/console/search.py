@@ -24,10 +24,12 @@ async def search_hits(site: Site, call: ConsoleCall, text: str) -> list[SearchHi
     stored, who, reach = ItemsFor.request(site, call.scope), call.who, None
     if who is not None and READ not in who.everywhere:
         # The right to read a service implies the right to read its rules.
-        reaches = [each[READ] for each in (who.somewhere, who.implied) if READ in each]
+        reaches = [rights[READ] for rights in (who.somewhere, who.implied) if READ in rights]
         if not reaches:
             return []
-        reach = Reach(topic_of(CONFIG, pattern) for each in reaches for pattern in each.patterns)
+        reach = Reach(
+            topic_of(CONFIG, pattern) for granted in reaches for pattern in granted.patterns
+        )
     service, _, kind = text.partition(".")
     hits: dict[tuple[str, str, str], SearchHit] = {}
     for name, search in ((f"{service}*{MARK}{kind}", ""), (MARK, text)):
@@ -37,10 +39,10 @@ async def search_hits(site: Site, call: ConsoleCall, text: str) -> list[SearchHi
         found = await find_restricted(call, stored, request)
         if isinstance(found, SsGovernError):
             raise found
-        for each in found.items:
-            key = key_from_wire(each.item)
+        for item in found.items:
+            key = key_from_wire(item.item)
             if (document := DocumentName.from_item(key.service)) and stored.allows(READ, key):
-                line = each.found_text.strip()[:_LINE_CHARS_MAX]
+                line = item.found_text.strip()[:_LINE_CHARS_MAX]
                 url = rules_url(key._replace(service=document.service))
                 place = f"{line} · {place_of(key)}" if line else place_of(key)
                 hits.setdefault(key, SearchHit(document.title, url, place))

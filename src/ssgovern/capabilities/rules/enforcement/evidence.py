@@ -59,7 +59,7 @@ class ServiceEvidence:
     @property
     def is_dubbo(self) -> bool:
         """Whether the service registers a Dubbo application in its own group."""
-        return any(is_of_dubbo(each.metadata) for each in self.instances)
+        return any(is_of_dubbo(instance.metadata) for instance in self.instances)
 
 
 def name_of(client: Subscriber) -> str:
@@ -79,4 +79,4 @@ def host_of(client: Subscriber) -> str:
 
 def interfaces_in(rule: Rule) -> set[str]:
     """Return the interfaces whose methods a rule selects."""
-    return {each.partition("/")[0] for each in rule.match.rpc}
+    return {pattern.partition("/")[0] for pattern in rule.match.rpc}

@@ -55,23 +55,23 @@ async def unable_clients(
         return []
     following = await store.following(name)
     found = [
-        OutdatedClient(each, f"it does not know {', '.join(sorted(unknown))}")
-        for each in following
+        OutdatedClient(subscriber, f"it does not know {', '.join(sorted(unknown))}")
+        for subscriber in following
         # Skip a client that reports no features. It reads the item as plain text.
-        if each.features and (unknown := needed - {*each.features})
+        if subscriber.features and (unknown := needed - {*subscriber.features})
     ]
     found += [
-        OutdatedClient(each, f"it cannot obey {', '.join(map(str, gaps))}")
-        for each in following
-        if (gaps := unobeyed(document, each.features, each.service))
+        OutdatedClient(subscriber, f"it cannot obey {', '.join(map(str, gaps))}")
+        for subscriber in following
+        if (gaps := unobeyed(document, subscriber.features, subscriber.service))
     ]
     if may_read is not None and not may_read(
         ServiceKey(store.registry.namespace, store.group, document.service)
     ):
         return found
-    if not all(isinstance(each, LimitRule) and each.at != "caller" for each in document.rules):
+    if not all(isinstance(rule, LimitRule) and rule.at != "caller" for rule in document.rules):
         callers = await _ungoverned(store, document.service, following)
-        found += [OutdatedClient(each, _why_no_rules(each)) for each in callers]
+        found += [OutdatedClient(caller, _why_no_rules(caller)) for caller in callers]
     return found
 
 
@@ -80,21 +80,27 @@ async def followers_of(store: RuleStore, service: str) -> list[RuleFollower]:
     check_service(service)
     following = await store.following(DocumentName(service, "route"))
     # A node follows the rules only to compute the items of Sentinel and Dubbo.
-    following = [each for each in following if each.client_name != NODE_CLIENT_NAME]
-    versions: dict[str, dict[str, int]] = {each.session_id: {} for each in following}
+    following = [
+        subscriber for subscriber in following if subscriber.client_name != NODE_CLIENT_NAME
+    ]
+    versions: dict[str, dict[str, int]] = {subscriber.session_id: {} for subscriber in following}
     problems: dict[str, str] = {}
     for name, _, _ in await store.listed(service, EVERY_SERVICE):
-        for each in await store.following(name):
-            if each.session_id in versions:
-                versions[each.session_id][name.title] = each.version
-                if each.rejection:
-                    problems[each.session_id] = f"{name.title}: {each.rejection}"
-                elif each.warning:
-                    problems.setdefault(each.session_id, f"{name.title}: {each.warning}")
+        for subscriber in await store.following(name):
+            if subscriber.session_id in versions:
+                versions[subscriber.session_id][name.title] = subscriber.version
+                if subscriber.rejection:
+                    problems[subscriber.session_id] = f"{name.title}: {subscriber.rejection}"
+                elif subscriber.warning:
+                    problems.setdefault(
+                        subscriber.session_id, f"{name.title}: {subscriber.warning}"
+                    )
     return [
         *(
-            RuleFollower(each, versions[each.session_id], problems.get(each.session_id, ""))
-            for each in following
+            RuleFollower(
+                subscriber, versions[subscriber.session_id], problems.get(subscriber.session_id, "")
+            )
+            for subscriber in following
         ),
         *(
             RuleFollower(e, {}, _why_no_rules(e))
@@ -109,17 +115,19 @@ async def _ungoverned(
     """With `of_ports`, the Nacos clients are listed instead of the nodes that serve them."""
     if service == EVERY_SERVICE:
         return []
-    governed = {each.session_id for each in following}
+    governed = {subscriber.session_id for subscriber in following}
     try:
         key = ServiceKey(store.registry.namespace, store.group, service)
         found = await store.registry.capability("rules").callers(key)
     except PermissionDeniedError:
         # The user may publish rules but may not see the service's clients, so report none.
         return []
-    others = [each for each in found.subscribers if each.session_id not in governed]
+    others = [
+        subscriber for subscriber in found.subscribers if subscriber.session_id not in governed
+    ]
     if not of_ports:
-        return [each for each in others if not each.port]
-    is_all_listed = {*found.unconfirmed_ports} <= {each.port for each in others}
+        return [subscriber for subscriber in others if not subscriber.port]
+    is_all_listed = {*found.unconfirmed_ports} <= {subscriber.port for subscriber in others}
     return [e for e in others if not (is_all_listed and e.client_name == NODE_CLIENT_NAME)]
 
 

@@ -72,7 +72,7 @@ def process_statuses(
         return [ProcessStatus("", "caller-is-address", address)]
     if document.kind in GATEWAY_KINDS:
         gateways = (e for e in evidence.followers if _is_gateway(e) and _serves(e, evidence))
-        found = [_of_follower(each, alone, evidence) for each in gateways]
+        found = [_of_follower(gateway, alone, evidence) for gateway in gateways]
         return found or [ProcessStatus("", "no-gateway")]
     if not (isinstance(rule, LimitRule) and rule.at == "callee"):
         only_gateways = isinstance(rule, LimitRule) and rule.at == "gateway"
@@ -81,8 +81,8 @@ def process_statuses(
         if isinstance(rule, LaneRule):
             found += _of_entrances(rule, alone, evidence)
         if isinstance(rule, BreakerRule) and (unable := without_ejection(rule, evidence)):
-            overruled = {ProcessStatus(each.process) for each in unable}
-            found = [each for each in found if each not in overruled] + unable
+            overruled = {ProcessStatus(process.process) for process in unable}
+            found = [process for process in found if process not in overruled] + unable
         if evidence.marks and isinstance(rule, BreakerRule) and rule.failure.is_marked_by_default:
             found = _of_marks(found, evidence)
         is_absent = not (evidence.instances or document.service == EVERY_SERVICE)
@@ -96,12 +96,12 @@ def process_statuses(
         found.append(ProcessStatus("", "no-matching-caller", ", ".join(rule.match.caller)))
     if not found and document.service != EVERY_SERVICE:
         # The SDK applies the limits of an outside host or a guarded block in the caller.
-        callers = (each for each in _governed_callers(evidence) if _is_sdk(each))
-        found = [_of_follower(each, alone, evidence) for each in callers]
+        callers = (caller for caller in _governed_callers(evidence) if _is_sdk(caller))
+        found = [_of_follower(caller, alone, evidence) for caller in callers]
         found += (
-            of_starter.of_clients(_of_follower(each, alone, evidence), each, rule, evidence)
-            for each in _governed_callers(evidence)
-            if of_starter.guards_block(each, evidence)
+            of_starter.of_clients(_of_follower(caller, alone, evidence), caller, rule, evidence)
+            for caller in _governed_callers(evidence)
+            if of_starter.guards_block(caller, evidence)
         )
     if not (evidence.instances or _starters_applying(rule, evidence)):
         found += of_sentinel.of_unregistered(rule, evidence)
@@ -122,12 +122,18 @@ def _of_marks(found: list[ProcessStatus], evidence: ServiceEvidence) -> list[Pro
 
 def proxies_calling(evidence: ServiceEvidence) -> list[Subscriber]:
     """Return the callers that are Envoy, or a gRPC library that reads xDS."""
-    return [each for each in _governed_callers(evidence) if not (_is_sdk(each) or _is_poller(each))]
+    return [
+        caller
+        for caller in _governed_callers(evidence)
+        if not (_is_sdk(caller) or _is_poller(caller))
+    ]
 
 
 def without_ejection(rule: BreakerRule, evidence: ServiceEvidence) -> list[ProcessStatus]:
     """Judge the proxies in which a breaker cannot eject the instances of some destination."""
-    callers = [each for each in proxies_calling(evidence) if _may_match(rule, each)]
+    callers = [
+        subscriber for subscriber in proxies_calling(evidence) if _may_match(rule, subscriber)
+    ]
     rules = evidence.in_force or evidence.rules
     names = unprotected(rule, evidence.service, rules, evidence.instances) if callers else []
     return [ProcessStatus(name_of(e), "too-few-instances", named(names)) for e in callers if names]
@@ -200,8 +206,8 @@ def _of_follower(
         return ProcessStatus(name, "no-key-bean" if _is_poller(client) else "no-key", lacked)
     if gaps:
         untimed = reports.values_of("no-timeouts", client.features)
-        has_factory = any(each.endswith(_REST_CLIENTS) for each in untimed)
-        needs_factory = has_factory and any(each.name == "timeouts" for each in gaps)
+        has_factory = any(client_name.endswith(_REST_CLIENTS) for client_name in untimed)
+        needs_factory = has_factory and any(gap.name == "timeouts" for gap in gaps)
         cause = "request-factory" if needs_factory else "partly-supported"
         cause = "basic-mode-in-part" if needs_mode else cause
         return _of_gaps(client, gaps, "setting-off-in-part", cause)
@@ -228,19 +234,19 @@ def _lacked_keys(client: Subscriber, rule: Rule, warning: str, evidence: Service
 
 def _is_void(rule: Rule, gaps: Sequence[Gap]) -> bool:
     """Whether a client's gaps leave nothing of a rule."""
-    if any(each.skips_rule for each in gaps):
+    if any(gap.skips_rule for gap in gaps):
         return True
     if isinstance(rule, BreakerRule):
-        return any(each.name == "in-a-row" for each in gaps) and rule.open_when.ratio is None
+        return any(gap.name == "in-a-row" for gap in gaps) and rule.open_when.ratio is None
     # A call that fails with a code has still met its fault.
-    lost = [each for each in gaps if each.name != "answer"]
+    lost = [gap for gap in gaps if gap.name != "answer"]
     own = [path for path in used_fields(rule) if path.startswith(("call.", "route."))]
-    return bool(own) and all(any(each.covers(path) for each in lost) for path in own)
+    return bool(own) and all(any(gap.covers(path) for gap in lost) for path in own)
 
 
 def _of_gaps(client: Subscriber, gaps: Sequence[Gap], if_off: str, otherwise: str) -> ProcessStatus:
     settings = reports.values_of("off", client.features)
-    if settings and any(each.name in CLOSABLE_GAPS for each in gaps):
+    if settings and any(gap.name in CLOSABLE_GAPS for gap in gaps):
         return ProcessStatus(name_of(client), if_off, settings[0])
     return ProcessStatus(name_of(client), otherwise, ", ".join(map(str, gaps)))
 
@@ -249,16 +255,20 @@ def _of_gaps(client: Subscriber, gaps: Sequence[Gap], if_off: str, otherwise: st
 
 
 def _guards(evidence: ServiceEvidence) -> list[Subscriber]:
-    return [each for each in evidence.followers if _serves(each, evidence) and not _is_poller(each)]
+    return [
+        follower
+        for follower in evidence.followers
+        if _serves(follower, evidence) and not _is_poller(follower)
+    ]
 
 
 def _starters_applying(rule: Rule, evidence: ServiceEvidence) -> list[Subscriber]:
     return [
-        each
-        for each in evidence.followers
+        follower
+        for follower in evidence.followers
         if isinstance(rule, LimitRule)
-        and _serves(each, evidence)
-        and applies_incoming(rule, each.features)
+        and _serves(follower, evidence)
+        and applies_incoming(rule, follower.features)
     ]
 
 
@@ -274,11 +284,13 @@ def _unguarded(evidence: ServiceEvidence) -> tuple[list[Instance], list[Instance
         place = roles.StatedPlace(host or roles.checksum(host_of(client)), port)
         # The workers of one instance share its port. Without a port, each counts as an instance.
         places[place] = 1 if port else places[place] + 1
-    left = [(roles.checksum(each.host), each) for each in evidence.instances]
+    left = [(roles.checksum(member.host), member) for member in evidence.instances]
     # An instance may be registered under another address than its process connects from.
     for needs_host, has_port in ((True, True), (False, True), (True, False), (False, False)):
         before, left = left, []
-        candidates = [each for each in places if bool(each.port) == has_port]
+        candidates = [
+            stated_place for stated_place in places if bool(stated_place.port) == has_port
+        ]
         for host, instance in before:
             port = instance.port if has_port else 0
             fitting = [roles.StatedPlace(host, port)] if needs_host else candidates
@@ -289,31 +301,38 @@ def _unguarded(evidence: ServiceEvidence) -> tuple[list[Instance], list[Instance
                 left.append((host, instance))
         if needs_host and not has_port:
             # Further workers on an instance's own machine do not stand for instances elsewhere.
-            for host in {roles.checksum(each.host) for each in evidence.instances}:
+            for host in {roles.checksum(member.host) for member in evidence.instances}:
                 del places[roles.StatedPlace(host, 0)]
-    return [each for _, each in left if each.available], counted
+    return [member for _, member in left if member.available], counted
 
 
 def _of_instances(alone: RuleDocument, evidence: ServiceEvidence) -> Iterator[ProcessStatus]:
     service, (left, counted) = evidence.service, _unguarded(evidence)
     starters = _starters_applying(alone.rules[0], evidence)
     left = of_starter.unguarded(left, starters, service)
-    yield from (_of_follower(each, alone, evidence) for each in (*_guards(evidence), *starters))
-    applying = {each.session_id for each in starters}
+    yield from (
+        _of_follower(subscriber, alone, evidence) for subscriber in (*_guards(evidence), *starters)
+    )
+    applying = {starter.session_id for starter in starters}
     others = [e for e in evidence.followers if _is_poller(e) and e.session_id not in applying]
-    is_spring = any(_serves(each, evidence) for each in others)
-    is_basic = any(_serves(each, evidence) and not of_starter.is_full(each) for each in others)
+    is_spring = any(_serves(subscriber, evidence) for subscriber in others)
+    is_basic = any(
+        _serves(subscriber, evidence) and not of_starter.is_full(subscriber)
+        for subscriber in others
+    )
     is_java = is_spring or of_sentinel.has_sentinel(service, evidence)
     is_hidden = any(
-        each is None for name, each in evidence.readers.items() if name.startswith(service)
+        subscribers is None
+        for name, subscribers in evidence.readers.items()
+        if name.startswith(service)
     )
     java = [e for e in left if is_java or _is_of_spring(e) or (is_hidden and e.lease_ms)]
     for status in of_sentinel.of_instances(java, alone.rules[0], evidence):
         yield of_starter.advise_upgrade(status) if is_basic else status
     cause = "unstated" if _may_guard(evidence) else "unguarded-instance"
-    judged = {each.id for each in java}
-    for instance in (each for each in left if each.id not in judged):
-        twins = [each.address for each in counted if each.host == instance.host][:NAMED_MAX]
+    judged = {member.id for member in java}
+    for instance in (member for member in left if member.id not in judged):
+        twins = [other.address for other in counted if other.host == instance.host][:NAMED_MAX]
         yield ProcessStatus(f"{service} at {' or '.join((instance.address, *twins))}", cause)
 
 
@@ -325,18 +344,21 @@ def _of_entrances(
     Only a service that `at` names in full counts: a pattern also fits services that call nothing.
     """
     service = evidence.service
-    entrances = [each for each in lane.enter if service in each.at]
-    serving = [each for each in evidence.followers if _serves(each, evidence)]
+    entrances = [entrance for entrance in lane.enter if service in entrance.at]
+    serving = [follower for follower in evidence.followers if _serves(follower, evidence)]
     if not entrances or any(map(_is_gateway, serving)):
         return
-    yield from (_of_follower(each, alone, evidence) for each in serving)
+    yield from (_of_follower(subscriber, alone, evidence) for subscriber in serving)
     # A governed client draws the lane for each call, which suffices if no request is to be read.
     calls_as = roles.calling_as(service)
     if _may_guard(evidence):
         cause = "unstated"
     elif any(map(_reads_request, entrances)):
         cause = "unguarded-entrance"
-    elif any(calls_as in each.roles for each in evidence.reports.get(alone.title, {}).values()):
+    elif any(
+        calls_as in subscriber.roles
+        for subscriber in evidence.reports.get(alone.title, {}).values()
+    ):
         return
     else:
         cause = "unknown-entrance"
@@ -353,10 +375,10 @@ def _reads_request(entrance: LaneEntrance) -> bool:
 
 def _may_guard(evidence: ServiceEvidence) -> bool:
     """Whether an SDK that is too old to state its role may receive the service's requests."""
-    callers = {each.session_id for each in evidence.subscribers}
+    callers = {subscriber.session_id for subscriber in evidence.subscribers}
     return any(
-        _is_sdk(each) and not each.roles and each.session_id not in callers
-        for each in evidence.followers
+        _is_sdk(follower) and not follower.roles and follower.session_id not in callers
+        for follower in evidence.followers
     )
 
 
@@ -368,7 +390,7 @@ def _is_of_spring(instance: Instance) -> bool:
 
 
 def _governed_callers(evidence: ServiceEvidence) -> Iterator[Subscriber]:
-    subscribed = {each.session_id for each in evidence.subscribers}
+    subscribed = {subscriber.session_id for subscriber in evidence.subscribers}
     for client in evidence.followers:
         # A guarded block follows the rules of a name without instances, and nothing else.
         has_block = _is_sdk(client) and not (evidence.instances or _serves(client, evidence))
@@ -424,7 +446,7 @@ def _of_starter(
 
 def _needs_lane(rule: Rule) -> bool:
     """Whether a rule works only if the caller knows the lane of each call."""
-    return isinstance(rule, LaneRule) or any(each.lane for each in matches_of(rule))
+    return isinstance(rule, LaneRule) or any(match.lane for match in matches_of(rule))
 
 
 def _unseen_lane(client: Subscriber) -> str:
@@ -466,11 +488,11 @@ def _of_old_consumers(rule: Rule, evidence: ServiceEvidence) -> Iterator[Process
 def _of_ungoverned_callers(
     rule: Rule, evidence: ServiceEvidence, *, only_gateways: bool
 ) -> Iterator[ProcessStatus]:
-    governed = {each.session_id for each in evidence.followers}
+    governed = {follower.session_id for follower in evidence.followers}
     reaches_dubbo = (
         evidence.is_dubbo
         and not isinstance(rule, LimitRule | BreakerRule)
-        and all(each.id != rule.id for each, _ in dubbo.obstacles(evidence.rules))
+        and all(other.id != rule.id for other, _ in dubbo.obstacles(evidence.rules))
     )
     guarded = of_starter.dubbo_consumers(_governed_callers(evidence))
     for client in evidence.subscribers:
@@ -506,12 +528,12 @@ def _of_dubbo(
         return ProcessStatus(process, "dubbo-unmapped", named(unmapped))
     if evidence.lacks_interfaces and not isinstance(rule, LaneRule):
         return ProcessStatus(process, "dubbo-no-interfaces", evidence.service)
-    if gaps := [each for each in DUBBO.gaps_in(rule) if each.name != "enter"]:
+    if gaps := [gap for gap in DUBBO.gaps_in(rule) if gap.name != "enter"]:
         cause = "unsupported" if _is_void(rule, gaps) else "partly-supported"
         return ProcessStatus(process, cause, ", ".join(map(str, gaps)))
     if isinstance(rule, LaneRule) and not any(
-        each.service == application and DUBBO_LANES in each.features
-        for each in evidence.reports.get(rule.document, {}).values()
+        subscriber.service == application and DUBBO_LANES in subscriber.features
+        for subscriber in evidence.reports.get(rule.document, {}).values()
     ):
         return ProcessStatus(process, "dubbo-tag")
     # Consumers on the Nacos port do not register, so `old_consumers` cannot name the old ones.
@@ -528,9 +550,9 @@ def _replacing(rule: Rule, evidence: ServiceEvidence) -> str:
     interfaces = interfaces_in(rule)
     return named(
         [
-            each.subject + each.suffix
-            for each in evidence.replaced
-            if each.suffix == suffix and (not interfaces or each.interface in interfaces)
+            name.subject + name.suffix
+            for name in evidence.replaced
+            if name.suffix == suffix and (not interfaces or name.interface in interfaces)
         ]
     )
 
@@ -558,8 +580,8 @@ def _may_match(rule: Rule, client: Subscriber) -> bool:
 
 def _address_as_caller(rule: Rule) -> str:
     """Return an address that a rule compares with a caller's name; empty if there is none."""
-    names = (each.removeprefix("!") for match in matches_of(rule) for each in match.caller)
-    return next((each for each in names if parse_address(each)), "")
+    names = (pattern.removeprefix("!") for match in matches_of(rule) for pattern in match.caller)
+    return next((name for name in names if parse_address(name)), "")
 
 
 def _has_no_matching_caller(rule: Rule, evidence: ServiceEvidence) -> bool:
@@ -567,8 +589,10 @@ def _has_no_matching_caller(rule: Rule, evidence: ServiceEvidence) -> bool:
     if not rule.match.caller or of_sentinel.has_sentinel(evidence.service, evidence):
         # Sentinel's origin is whatever the application's own code returns.
         return False
-    callers = (each for each in evidence.subscribers if not _serves(each, evidence))
-    return not any(_may_match(rule, each) for each in callers)
+    callers = (
+        subscriber for subscriber in evidence.subscribers if not _serves(subscriber, evidence)
+    )
+    return not any(_may_match(rule, caller) for caller in callers)
 
 
 def _fits(rule: Rule, caller: str) -> bool:

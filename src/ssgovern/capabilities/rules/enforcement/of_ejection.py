@@ -27,11 +27,11 @@ def unprotected(
         return []
     wanted: list[Labels] = []
     for route in rules.routes:
-        wanted += [each.to for each in route.split if each.weight] or [route.to]
-    if all(each.match != ALWAYS for each in rules.routes):
+        wanted += [side.to for side in route.split if side.weight] or [route.to]
+    if all(rule.match != ALWAYS for rule in rules.routes):
         wanted.append(())
-    lanes = LaneMap(service, [Upstream(each, 0.0) for each in instances], rules.lanes)
-    ejects_any = breaker.never_more_than * sum(each.available for each in instances) >= 1
+    lanes = LaneMap(service, [Upstream(instance, 0.0) for instance in instances], rules.lanes)
+    ejects_any = breaker.never_more_than * sum(instance.available for instance in instances) >= 1
     found: dict[frozenset[str], str] = {}
     for lane in ("", *sorted(lanes.members)):
         for labels in wanted:
@@ -40,6 +40,6 @@ def unprotected(
                 continue
             if len(members) == 1 or (ejects_any and len(members) * breaker.never_more_than < 1):
                 name = labels_text(labels) if labels else service
-                ids = frozenset(each.id for each in members)
+                ids = frozenset(member.id for member in members)
                 found.setdefault(ids, f"{name} (lane {lane})" if lane else name)
     return list(found.values())

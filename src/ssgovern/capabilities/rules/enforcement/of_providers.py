@@ -30,9 +30,13 @@ def unselected(rule: Rule, evidence: ServiceEvidence) -> Iterator[ProcessStatus]
     for labels in sides:
         found, text = select(labels, providers), labels_text(labels)
         chosen |= {*map(name, found.members)}
-        yield from (ProcessStatus(name(each), "dubbo-doubtful", text) for each in found.doubtful)
+        yield from (
+            ProcessStatus(name(provider), "dubbo-doubtful", text) for provider in found.doubtful
+        )
         if not found.members and any(map(compile_labels(labels), web)):
             yield ProcessStatus("", "dubbo-unselected", text)
     if any("version" in dict(labels) for labels in sides):
-        bare = (name(each) for each in providers if each.label("version") == "")
-        yield from (ProcessStatus(each, "dubbo-unlabelled") for each in bare if each not in chosen)
+        bare = (name(provider) for provider in providers if provider.label("version") == "")
+        yield from (
+            ProcessStatus(process, "dubbo-unlabelled") for process in bare if process not in chosen
+        )

@@ -48,8 +48,8 @@ def offer_of(rule: Rule, evidence: ServiceEvidence) -> SentinelOffer:
         return SentinelOffer({}, "", withheld=withheld)
     rules, obstacles, resource, selects_callers = evidence.rules, [], "", False
     suffixes: dict[str, str] = {}
-    for each, found, obstacle in sentinel.expressions(rules):
-        if each.id == rule.id and found is not None:
+    for candidate, found, obstacle in sentinel.expressions(rules):
+        if candidate.id == rule.id and found is not None:
             # Spring's routes and the system rules need nothing in the application's code.
             is_own = isinstance(rule, LimitRule) and rule.at == "callee" and not rule.by
             is_plain = is_own and not (rule.match.rpc or rule.match.caller)
@@ -60,15 +60,15 @@ def offer_of(rule: Rule, evidence: ServiceEvidence) -> SentinelOffer:
             if selects_callers:
                 needs += " and names its callers"
             suffixes |= {name: needs for name, of in sentinel.SUFFIXES.items() if of == found.type}
-        obstacles += [obstacle] * (each.id == rule.id)
+        obstacles += [obstacle] * (candidate.id == rule.id)
     for route, listed in (
         ("", gateway.of_gateway(rules)),
         (evidence.service, gateway.of_route(evidence.service, rules)),
     ):
-        for each, translation, obstacle in listed:
-            if each.id == rule.id and translation is not None:
+        for listed_rule, translation, obstacle in listed:
+            if listed_rule.id == rule.id and translation is not None:
                 suffixes[gateway.FLOWS] = route and f"a route with the id {route!r}"
-            obstacles += [obstacle] * (each.id == rule.id)
+            obstacles += [obstacle] * (listed_rule.id == rule.id)
     ignored = ", ".join(map(str, SENTINEL.gaps_in(rule)))
     obstacle = next(filter(None, obstacles), "")
     return SentinelOffer(suffixes, obstacle, resource, selects_callers, ignored)
@@ -77,13 +77,13 @@ def offer_of(rule: Rule, evidence: ServiceEvidence) -> SentinelOffer:
 def items_for(application: str, offer: SentinelOffer) -> list[str]:
     """Return the items whose readers matter. Two common ones show whether it has Sentinel."""
     suffixes = [*offer.suffixes, _FLOWS, gateway.FLOWS, gateway.API_GROUPS]
-    return [application + each for each in suffixes]
+    return [application + suffix for suffix in suffixes]
 
 
 def has_sentinel(application: str, evidence: ServiceEvidence) -> bool:
     """Whether some data source asks for an item of an application."""
-    names = (application + each for each in (*sentinel.SUFFIXES, *gateway.SUFFIXES))
-    return any(evidence.readers.get(each) for each in names)
+    names = (application + suffix for suffix in (*sentinel.SUFFIXES, *gateway.SUFFIXES))
+    return any(evidence.readers.get(name) for name in names)
 
 
 def is_gateway(application: str, evidence: ServiceEvidence) -> bool:
@@ -97,7 +97,7 @@ def of_caller(
     """Judge a caller. Its data source has a connection of its own, so any of them stands for it."""
     offer = offer_of(rule, evidence)
     found = [status for _, status in _data_sources(application, offer, evidence)]
-    found.sort(key=lambda each: each.cause in _UNSEEN)
+    found.sort(key=lambda status: status.cause in _UNSEEN)
     return next(iter(found), _absent(application, offer, evidence))._replace(process=process)
 
 
@@ -108,18 +108,18 @@ def of_instances(
     service, offer = evidence.service, offer_of(rule, evidence)
     sources = list(_data_sources(service, offer, evidence))
     # An instance may register another address than it connects from, so the rest forms one group.
-    shared = {each.host for each in evidence.instances} & {host for host, _ in sources}
+    shared = {instance.host for instance in evidence.instances} & {host for host, _ in sources}
     groups: defaultdict[str, tuple[list[Instance], list[ProcessStatus]]]
     groups = defaultdict(lambda: ([], []))
-    for each in instances:
-        groups[each.host if each.host in shared else ""][0].append(each)
+    for instance in instances:
+        groups[instance.host if instance.host in shared else ""][0].append(instance)
     for host, status in sources:
         groups[host if host in shared else ""][1].append(status)
     for members, statuses in groups.values():
-        statuses.sort(key=lambda each: not each.cause)
+        statuses.sort(key=lambda process: not process.cause)
         statuses += [_absent(service, offer, evidence)] * (len(members) - len(statuses))
-        addresses = [each.address for each in members]
-        hosts = sorted({each.host for each in members})[:NAMED_MAX]
+        addresses = [member.address for member in members]
+        hosts = sorted({member.host for member in members})[:NAMED_MAX]
         if len(set(statuses)) == 1 or len(members) == 1:
             yield from (statuses[0]._replace(process=f"{service} at {e}") for e in addresses)
             continue
@@ -157,7 +157,9 @@ def _data_sources(
             status = _of_reader(reader, item, needs, is_stored=bool(evidence.versions))
             groups = application + gateway.API_GROUPS
             needs_groups = suffix == gateway.FLOWS and not (needs or status.cause)
-            if needs_groups and all(each.rejection for each in evidence.readers.get(groups) or ()):
+            if needs_groups and all(
+                subscriber.rejection for subscriber in evidence.readers.get(groups) or ()
+            ):
                 status = ProcessStatus("", "no-data-source", groups)
             if offer.ignored and status.cause in ("", "sentinel-resource"):
                 status = ProcessStatus("", "partly-supported", offer.ignored)
@@ -170,7 +172,7 @@ def _data_sources(
 
 def _nearest(resource: str, counted: Iterable[str]) -> str:
     """Name the reported resources that are most like one which Sentinel has not reported."""
-    names = [each for each in counted if each not in _SUMS]
+    names = [name for name in counted if name not in _SUMS]
     return ", ".join(difflib.get_close_matches(resource, names, NAMED_MAX, cutoff=0.0))
 
 
@@ -189,11 +191,11 @@ def _absent(application: str, offer: SentinelOffer, evidence: ServiceEvidence) -
     """Return the status of a process that reads none of the items that hold the rule."""
     if offer.withheld:
         return offer.withheld
-    items = [application + each for each in offer.suffixes]
-    if any(evidence.readers.get(each) is None for each in items):
+    items = [application + suffix for suffix in offer.suffixes]
+    if any(evidence.readers.get(item) is None for item in items):
         return ProcessStatus("", "not-checked", f"no right to list the readers of {items[0]}")
     is_of_gateway = is_gateway(application, evidence)
-    usable = [each for each in items if each.endswith(gateway.FLOWS) == is_of_gateway]
+    usable = [item for item in items if item.endswith(gateway.FLOWS) == is_of_gateway]
     if not usable and offer.obstacle:
         return ProcessStatus("", "not-for-sentinel", offer.obstacle)
     return ProcessStatus("", "no-data-source", (usable or items)[0])

@@ -42,7 +42,7 @@ def guards_block(client: Subscriber, evidence: ServiceEvidence) -> bool:
 def calls_only_by_dubbo(client: Subscriber, evidence: ServiceEvidence) -> bool:
     """Whether a starter follows a service only to guard the calls that Dubbo routes."""
     return _calls_by_dubbo(client, evidence) and all(
-        is_of_dubbo(each.metadata) for each in evidence.instances
+        is_of_dubbo(instance.metadata) for instance in evidence.instances
     )
 
 
@@ -72,7 +72,7 @@ def of_clients(
     if fallback and reports.lacks_fallback(client.features, fallback):
         return ProcessStatus(status.process, "no-fallback-bean", fallback)
     # The balancer applies routes and switches to the calls of any client that asks it.
-    is_guarded = any(each.name != "mirror" for each in BASIC_STARTER.gaps_in(rule))
+    is_guarded = any(gap.name != "mirror" for gap in BASIC_STARTER.gaps_in(rule))
     if bypassing and is_guarded:
         return ProcessStatus(status.process, "unguarded-client", bypassing)
     return status
@@ -87,21 +87,21 @@ def advise_upgrade(status: ProcessStatus) -> ProcessStatus:
 
 def dubbo_consumers(callers: Iterable[Subscriber]) -> Counter[str]:
     """Count, for each application, the starters that guard the calls of their Dubbo consumer."""
-    return Counter(each.service for each in callers if _has_dubbo(each))
+    return Counter(caller.service for caller in callers if _has_dubbo(caller))
 
 
 def unguarded(
     instances: Sequence[Instance], starters: Sequence[Subscriber], service: str
 ) -> list[Instance]:
     """Return the instances that belong to none of the starters which apply a limit."""
-    places = {roles.place_in(each.features, service) for each in starters}
+    places = {roles.place_in(starter.features, service) for starter in starters}
     left = [e for e in instances if (roles.checksum(e.host), e.port) not in places]
     # Dubbo registers its own port, which the starter does not know, so those are counted.
-    hosts = {each.host for each in places if each}
-    of_dubbo = [each for each in left if is_of_dubbo(each.metadata)]
-    of_dubbo.sort(key=lambda each: roles.checksum(each.host) not in hosts)
-    covered = {each.id for each in of_dubbo[: sum(map(_has_dubbo, starters))]}
-    return [each for each in left if each.id not in covered]
+    hosts = {place.host for place in places if place}
+    of_dubbo = [instance for instance in left if is_of_dubbo(instance.metadata)]
+    of_dubbo.sort(key=lambda instance: roles.checksum(instance.host) not in hosts)
+    covered = {instance.id for instance in of_dubbo[: sum(map(_has_dubbo, starters))]}
+    return [instance for instance in left if instance.id not in covered]
 
 
 def _has_dubbo(client: Subscriber) -> bool:

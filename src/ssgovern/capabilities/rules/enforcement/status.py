@@ -100,21 +100,26 @@ class RuleStatus(NamedTuple):
         for process, *why in sorted(set(statuses)):
             groups.setdefault(tuple(why), []).extend(filter(None, [process]))
         enforcing = tuple(groups.pop(("", "", ""), ()))
-        found = [Shortfall(cause, tuple(each), *more) for (cause, *more), each in groups.items()]
+        found = [
+            Shortfall(cause, tuple(processes), *more)
+            for (cause, *more), processes in groups.items()
+        ]
         # The absence of processes is worth a mention only if nothing else is known.
-        present = [each for each in found if not CAUSES[each.cause].is_idle]
+        present = [shortfall for shortfall in found if not CAUSES[shortfall.cause].is_idle]
         return cls(rule, enforcing, tuple(present if present or enforcing else found[:1]))
 
     @property
     def status(self) -> Enforcement:
         """The result. It is `enforced` only with evidence from every process."""
-        found = {each.status for each in self.shortfalls}
+        found = {shortfall.status for shortfall in self.shortfalls}
         if not found:
             return "enforced" if self.enforcing else "unknown"
         if "overridden" in found:
             return "overridden"
         # The clients of other ports may make no calls at all, but they never enforce a rule.
-        sure = {each.status for each in self.shortfalls if each.cause != "other-port"}
+        sure = {
+            shortfall.status for shortfall in self.shortfalls if shortfall.cause != "other-port"
+        }
         if sure == {"not-enforced"} and not self.enforcing:
             return "not-enforced"
         if "partly-enforced" in found or ("not-enforced" in found and self.enforcing):
@@ -138,29 +143,39 @@ class RuleStatus(NamedTuple):
     @property
     def is_faulty(self) -> bool:
         """Whether some process is known not to enforce the rule in full."""
-        return any(each.status not in ("overridden", "unknown") for each in self.shortfalls)
+        return any(
+            shortfall.status not in ("overridden", "unknown") for shortfall in self.shortfalls
+        )
 
     @property
     def is_unchecked(self) -> bool:
         """Whether some process could not be checked, for example for lack of a right."""
-        return any(each.cause == "not-checked" for each in self.shortfalls)
+        return any(shortfall.cause == "not-checked" for shortfall in self.shortfalls)
 
     @property
     def is_idle(self) -> bool:
         """Whether no process would have to apply the rule yet."""
-        return not self.enforcing and all(CAUSES[each.cause].is_idle for each in self.shortfalls)
+        return not self.enforcing and all(
+            CAUSES[shortfall.cause].is_idle for shortfall in self.shortfalls
+        )
 
     def without_names(self) -> RuleStatus:
         """Return the same status for a user who may not see the processes."""
-        shortfalls = dict.fromkeys(Shortfall(each.cause, (), "…") for each in self.shortfalls)
+        shortfalls = dict.fromkeys(
+            Shortfall(shortfall.cause, (), "…") for shortfall in self.shortfalls
+        )
         return RuleStatus(self.rule, ("…",) * bool(self.enforcing), tuple(shortfalls))
 
     def document(self) -> dict[str, object]:
         """Return the status as a JSON object. Keys are stable."""
         shortfalls = [
-            {"cause": each.cause, "status": each.status, "processes": list(each.processes)}
-            | dict(zip(("reason", "remedy"), each.said(), strict=True))
-            for each in self.shortfalls
+            {
+                "cause": shortfall.cause,
+                "status": shortfall.status,
+                "processes": list(shortfall.processes),
+            }
+            | dict(zip(("reason", "remedy"), shortfall.said(), strict=True))
+            for shortfall in self.shortfalls
         ]
         return {
             "rule": self.rule,

@@ -104,8 +104,10 @@ class RuleSurvey:
         self, stored: Iterable[StoredDocument], service: str = EVERY_SERVICE
     ) -> list[RuleStatus]:
         """Like `of_documents`, but a process must also have confirmed each document's version."""
-        versions = {each.document: each.version.version for each in stored if each.document}
-        titled = {each.title: version for each, version in versions.items()}
+        versions = {
+            document.document: document.version.version for document in stored if document.document
+        }
+        titled = {document.title: version for document, version in versions.items()}
         return await self._statuses([*versions], titled, service)
 
     async def of_documents(
@@ -121,40 +123,42 @@ class RuleSurvey:
         `is_delivered` says that a wait has confirmed the documents, so the result is the present
         status.
         """
-        versions = {each.title: 0 for each in documents if is_delivered}
+        versions = {document.title: 0 for document in documents if is_delivered}
         return await self._statuses(documents, versions, service)
 
     async def of_explained(
         self, service: str, explanation: Explanation, instead: Sequence[RuleDocument] = ()
     ) -> list[RuleStatus]:
         """Return the statuses of a service's rules that decide an explained call."""
-        rules = {each.rule for each in explanation.steps}
-        titles = {each.partition("#")[0] for each in rules}
+        rules = {step.rule for step in explanation.steps}
+        titles = {rule.partition("#")[0] for rule in rules}
         local = [e for e in instead if e.title in titles and e.service in (service, EVERY_SERVICE)]
-        titles -= {each.title for each in local}
+        titles -= {document.title for document in local}
         listed = await self._store.listed(service, EVERY_SERVICE)
-        stored = await self._store.read(each for each in listed if each.name.title in titles)
+        stored = await self._store.read(
+            document for document in listed if document.name.title in titles
+        )
         found = await self.of_stored(stored, service) + await self.of_documents(local, service)
-        return [each for each in found if each.rule in rules]
+        return [status for status in found if status.rule in rules]
 
     async def _statuses(
         self, documents: Sequence[RuleDocument], versions: Mapping[str, int], only: str
     ) -> list[RuleStatus]:
         documents = [
-            replace(each, rules=rules)
-            for each in documents
-            if (rules := tuple(rule for rule in each.rules if rule.in_force(self._now_s)))
+            replace(rule_document, rules=rules)
+            for rule_document in documents
+            if (rules := tuple(rule for rule in rule_document.rules if rule.in_force(self._now_s)))
         ]
         statuses: dict[str, list[ProcessStatus]] = {r.id: [] for d in documents for r in d.rules}
-        alarms = [each for each in documents if each.kind == "alarm"]
-        others = [each for each in documents if each.kind != "alarm"]
-        wide = [each for each in others if each.service == EVERY_SERVICE]
+        alarms = [rule_document for rule_document in documents if rule_document.kind == "alarm"]
+        others = [rule_document for rule_document in documents if rule_document.kind != "alarm"]
+        wide = [rule_document for rule_document in others if rule_document.service == EVERY_SERVICE]
         applying: dict[ServiceKey, list[RuleDocument]] = {}
         judged: dict[ServiceKey, _Judged] = {}
         unchecked, reason = documents, ""
 
         def add(some: Iterable[RuleDocument], status: ProcessStatus) -> None:
-            for rule in (rule for each in some for rule in each.rules):
+            for rule in (rule for rule_document in some for rule in rule_document.rules):
                 statuses[rule.id].append(status)
 
         async def look_at(key: ServiceKey) -> None:
@@ -190,7 +194,9 @@ class RuleSurvey:
             else:
                 evidence, overridden = outcome
                 surveyed.append(evidence)
-                for document, rule in ((it, rule) for it in some for rule in it.rules):
+                for document, rule in (
+                    (rule_document, rule) for rule_document in some for rule in rule_document.rules
+                ):
                     statuses[rule.id] += (
                         [ProcessStatus("", "overridden")]
                         if rule.id in overridden
@@ -222,8 +228,10 @@ class RuleSurvey:
     ) -> dict[ServiceKey, bool]:
         """Return the services to look at, each with whether the rules for `*` are judged there."""
         place = ServiceKey(self._registry.namespace, self._store.group, only)
-        named = [each.service for each in documents]
-        found = {place._replace(service=each): False for each in named if each != EVERY_SERVICE}
+        named = [document.service for document in documents]
+        found = {
+            place._replace(service=service): False for service in named if service != EVERY_SERVICE
+        }
         if EVERY_SERVICE in named and only != EVERY_SERVICE:
             found[place] = True
         elif EVERY_SERVICE in named:
@@ -239,7 +247,7 @@ class RuleSurvey:
         instances = await self._registry.get(key.service, group=key.group)
         callers = _complete(await self._registry.capability("rules").callers(key))
         reports = {}
-        names = [DocumentName.of(each) for each in documents]
+        names = [DocumentName.of(document) for document in documents]
         for name in names:
             group = DEFAULT_GROUP if name.service == EVERY_SERVICE else key.group
             reports[name.title] = {e.session_id: e for e in await self._following(name.item, group)}
@@ -252,7 +260,9 @@ class RuleSurvey:
             rules=rules_for(key.service, documents, self._now_s),
             instances=instances,
             followers=[
-                each for each in await self._following(own.item, key.group) if each.features
+                subscriber
+                for subscriber in await self._following(own.item, key.group)
+                if subscriber.features
             ],
             subscribers=callers.subscribers,
             ports=callers.unconfirmed_ports,
@@ -267,16 +277,22 @@ class RuleSurvey:
         # Dubbo 2.7 registers no application, so a service without instances may be one too.
         if has_dubbo or not instances:
             evidence = await self._with_dubbo(evidence, documents)
-        is_steered = any(each.kind in ("breaker", "route", "lane") for each in documents)
+        is_steered = any(document.kind in ("breaker", "route", "lane") for document in documents)
         if is_steered and key.group == self._store.group and proxies_calling(evidence):
             with suppress(PermissionDeniedError):
                 in_force = await self._store.in_force(key.service, self._now_s, documents)
                 evidence = replace(evidence, in_force=in_force)
         if instances and any(rule.failure.is_marked_by_default for rule in evidence.rules.breakers):
-            signs = [it for it in ("marked", OLD_MARKS) if key.service in await self._marking(it)]
+            signs = [
+                feature
+                for feature in ("marked", OLD_MARKS)
+                if key.service in await self._marking(feature)
+            ]
             evidence = replace(evidence, marks=frozenset(signs))
-        items = sentinel_items([rule for each in documents for rule in each.rules], evidence)
-        readers = {each: await self._readers(each) for each in sorted(items)}
+        items = sentinel_items(
+            [rule for document in documents for rule in document.rules], evidence
+        )
+        readers = {item: await self._readers(item) for item in sorted(items)}
         evidence = replace(evidence, readers=readers)
         if key.group != DEFAULT_GROUP and (has_dubbo or any(readers.values())):
             evidence = replace(evidence, withheld=await self._withheld(evidence, names))
@@ -287,7 +303,11 @@ class RuleSurvey:
     async def _overridden(self, service: str, own: Sequence[RuleDocument]) -> set[str]:
         """Return the ids of the team's routes whose calls a rollout's rule takes."""
         name = DocumentName.of_rollout(service)
-        routes = [each for each in own if each.kind == "route" and each.title != name.title]
+        routes = [
+            document
+            for document in own
+            if document.kind == "route" and document.title != name.title
+        ]
         if not routes:
             return set()
         try:
@@ -306,7 +326,7 @@ class RuleSurvey:
             return [
                 (instances, _complete(await self._registry.capability("rules").callers(other)))
                 for other, instances in others.items()
-                if any(is_of_dubbo(each.metadata) for each in instances)
+                if any(is_of_dubbo(instance.metadata) for instance in instances)
             ]
         except PermissionDeniedError:
             return []
@@ -329,10 +349,17 @@ class RuleSurvey:
 
     async def _with_interfaces(self, evidence: ServiceEvidence) -> ServiceEvidence:
         rules = *evidence.rules.routes, *evidence.rules.switches, *evidence.rules.calls
-        named = sorted({each for rule in rules for each in interfaces_in(rule) if is_literal(each)})
+        named = sorted(
+            {
+                interface
+                for rule in rules
+                for interface in interfaces_in(rule)
+                if is_literal(interface)
+            }
+        )
         return replace(
             evidence,
-            unmapped=[each for each in named if await is_unmapped(self._registry, each)],
+            unmapped=[name for name in named if await is_unmapped(self._registry, name)],
             lacks_interfaces=bool(rules)
             and await lacks_interfaces(self._registry, evidence.service),
         )
@@ -342,13 +369,13 @@ class RuleSurvey:
     ) -> dict[str, ProcessStatus]:
         """Return why Sentinel and Dubbo do not receive documents of a service's own group."""
         service, group = evidence.service, evidence.group
-        if not (titles := [each.title for each in names if each.service == service]):
+        if not (titles := [name.title for name in names if name.service == service]):
             return {}
         if not evidence.instances:
             return dict.fromkeys(titles, ProcessStatus("", "absent-from-group"))
         keys = [e.key for e in await self._registry.services(service) if e.service == service]
         if await has_namesake(self._registry, keys):
-            others = [each for each in keys if each.group != group]
+            others = [key for key in keys if key.group != group]
             where = ", ".join(e.group for e in others if self._may_read(e)) or "another group"
             return dict.fromkeys(titles, ProcessStatus("", "several-groups", where))
         return {
@@ -365,10 +392,10 @@ class RuleSurvey:
                 answer = await self._ask_telemetry(
                     "rules", service=evidence.service, since="24h", top=10_000
                 )
-            for each in json.loads(answer.answer_json)["counts"]:
-                if each["resource"]:
-                    refused = sum(point[2] for point in each["points"])
-                    found.setdefault(each["counted_by"], {})[each["resource"]] = refused
+            for count in json.loads(answer.answer_json)["counts"]:
+                if count["resource"]:
+                    refused = sum(point[2] for point in count["points"])
+                    found.setdefault(count["counted_by"], {})[count["resource"]] = refused
         return found
 
     async def _marking(self, sign: str) -> set[str]:
@@ -440,14 +467,15 @@ class RuleSurvey:
         """
         found: dict[str, dict[str, str]] = {}
         with suppress(PermissionDeniedError):
-            for key in (each.key for each in await self._registry.services("consumers:")):
+            for key in (service.key for service in await self._registry.services("consumers:")):
                 if key.group != self._store.group or not self._may_read(key):
                     continue
                 with suppress(PermissionDeniedError):
                     old = {
-                        f"{each.metadata.get('application', 'a consumer')} at {each.host}": release
-                        for each in await self._registry.get(key.service, group=key.group)
-                        if (release := each.metadata.get("release", "")).startswith(
+                        f"{instance.metadata.get('application', 'a consumer')}"
+                        f" at {instance.host}": release
+                        for instance in await self._registry.get(key.service, group=key.group)
+                        if (release := instance.metadata.get("release", "")).startswith(
                             dubbo.WITHOUT_SPLITS
                         )
                     }
@@ -487,7 +515,11 @@ class RuleSurvey:
 
     async def _readers(self, item: str) -> Sequence[Subscriber] | None:
         try:
-            return [each for each in await self._following(item, sentinel.GROUP) if each.port]
+            return [
+                subscriber
+                for subscriber in await self._following(item, sentinel.GROUP)
+                if subscriber.port
+            ]
         except PermissionDeniedError:
             return None
         except InvalidArgumentError, LimitExceededError:
@@ -508,7 +540,11 @@ class RuleSurvey:
 def _weakened_breakers(surveyed: Iterable[ServiceEvidence]) -> dict[str, list[ProcessStatus]]:
     """Judge the stored breakers that the surveyed routes and lanes may leave without effect."""
     found: dict[str, list[ProcessStatus]] = {}
-    for evidence in (each for each in surveyed if each.rules.routes or each.rules.lanes):
+    for evidence in (
+        service_evidence
+        for service_evidence in surveyed
+        if service_evidence.rules.routes or service_evidence.rules.lanes
+    ):
         for breaker in evidence.in_force.breakers if evidence.in_force else ():
             if unable := without_ejection(breaker, evidence):
                 found.setdefault(breaker.id, []).extend(unable)

@@ -51,16 +51,16 @@ async def documents(context: ApiContext, request: ApiRequest) -> Answer:
     store = await store_of(context, request)
     found = [
         bodies.StoredRules(
-            document=each.name.title,
-            item=each.name.item,
-            group=store.group_of(each.name),
-            version=each.version.version,
-            trial=each.trial or None,
-            published_at_ms=each.version.published_at_ms,
-            author=each.version.author,
-            content=each.text,
+            document=document.name.title,
+            item=document.name.item,
+            group=store.group_of(document.name),
+            version=document.version.version,
+            trial=document.trial or None,
+            published_at_ms=document.version.published_at_ms,
+            author=document.version.author,
+            content=document.text,
         )
-        for each in await store.stored(request.path["service"], EVERY_SERVICE)
+        for document in await store.stored(request.path["service"], EVERY_SERVICE)
     ]
     return Answer(bodies.ServiceRules(documents=found))
 
@@ -71,13 +71,13 @@ async def explain(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(query, bodies.ExplainQuery), "parsed as the operation declares"
     facts = request_from(
         **query.model_dump(exclude={"header", "label"}),
-        headers=dict(each.partition("=")[::2] for each in query.header),
-        caller_labels=dict(each.partition("=")[::2] for each in query.label),
+        headers=dict(assignment.partition("=")[::2] for assignment in query.header),
+        caller_labels=dict(assignment.partition("=")[::2] for assignment in query.label),
     )
     store = await store_of(context, request)
     now_s = context.backend.runtime.wall_ms() / 1000.0
     found = await store.explain(request.path["service"], facts, now_s)
-    steps = [bodies.CallStep(**each._asdict()) for each in found.steps]
+    steps = [bodies.CallStep(**step._asdict()) for step in found.steps]
     statuses = await _survey(context, request, store).of_explained(request.path["service"], found)
     return Answer(bodies.CallExplained(steps=steps, result=found.result, statuses=_shown(statuses)))
 
@@ -87,7 +87,7 @@ async def followers(context: ApiContext, request: ApiRequest) -> Answer:
     store, service = await store_of(context, request), request.path["service"]
     found = await followers_of(store, service)
     statuses = _shown(await _survey(context, request, store).of_service(service))
-    found.sort(key=lambda each: not each.problem)
+    found.sort(key=lambda follower: not follower.problem)
     listed = [
         bodies.RuleClient(
             session_id=client.session_id,
@@ -128,13 +128,13 @@ async def list_consumers(context: ApiContext, request: ApiRequest) -> Answer:
     store, now_s = await store_of(context, request), context.backend.runtime.wall_ms() / 1000.0
     listed = [
         bodies.ListedConsumer(
-            name=each.name,
-            in_force=each.in_force(now_s),
-            until_ms=None if each.until_s is None else int(each.until_s * 1000),
-            key_ids=list(map(consumers.key_id, each.keys)),
-            note=each.note,
+            name=consumer.name,
+            in_force=consumer.in_force(now_s),
+            until_ms=None if consumer.until_s is None else int(consumer.until_s * 1000),
+            key_ids=list(map(consumers.key_id, consumer.keys)),
+            note=consumer.note,
         )
-        for each in await consumers.list_consumers(store, request.path["service"])
+        for consumer in await consumers.list_consumers(store, request.path["service"])
     ]
     return Answer(bodies.GatewayConsumers(consumers=listed))
 
@@ -187,8 +187,8 @@ async def _published(
             bodies.RuleIgnorer(client_name=client.client_name, address=client.address, reason=why)
             for client, why in unable[: limits.HTTP_PAGE_MAX]
         ],
-        warnings=[each.message for each in review],
-        review=[ReviewWarning(**each._asdict()) for each in review],
+        warnings=[warning.message for warning in review],
+        review=[ReviewWarning(**warning._asdict()) for warning in review],
         statuses=_shown(await _survey(context, request, store).of_documents([checked.document])),
     )
     return Answer(body)
@@ -200,7 +200,7 @@ def _survey(context: ApiContext, request: ApiRequest, store: RuleStore) -> RuleS
 
 
 def _shown(statuses: Iterable[RuleStatus]) -> list[bodies.RuleEnforcement]:
-    return [bodies.RuleEnforcement.model_validate(each.document()) for each in statuses]
+    return [bodies.RuleEnforcement.model_validate(status.document()) for status in statuses]
 
 
 def _may_read(request: ApiRequest, key: ServiceKey) -> bool:

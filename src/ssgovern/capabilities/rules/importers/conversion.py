@@ -77,7 +77,7 @@ class ForeignFields:
         """Mark the named fields (by default, all) as read, including their nested fields."""
         names = names or tuple(self.raw)
         paths = {_plain(f"{self._path}{name}.") for name in names}
-        self._children = [each for each in self._children if _plain(each._path) not in paths]  # noqa: SLF001
+        self._children = [fields for fields in self._children if _plain(fields._path) not in paths]  # noqa: SLF001
         for name in names:
             self.take(name)
 
@@ -124,12 +124,12 @@ class ForeignFields:
 
     def children(self, name: str) -> list[ForeignFields]:
         """Return a list of nested mappings."""
-        return [self._adopt(each, name) for each in as_list(self.take(name))]
+        return [self._adopt(element, name) for element in as_list(self.take(name))]
 
     def named(self, name: str) -> dict[str, ForeignFields]:
         """Return nested mappings by their user-chosen names."""
         found = ForeignFields(self.take(name), name).raw
-        return {key: self._adopt(each, f"{name}.{key}") for key, each in found.items()}
+        return {key: self._adopt(element, f"{name}.{key}") for key, element in found.items()}
 
     def unread(self) -> Iterator[str]:
         """Yield the paths of the fields that have a value and were not read."""
@@ -206,10 +206,10 @@ class Conversion:
         head = {"kind": kind, "service": service, **(more or {})}
         key = service, kind + head.get("part", "")
         rules = self.documents.get(key, {}).get("rules", [])
-        rule, names = _without_empty(rule), {each.get("name") for each in rules}
+        rule, names = _without_empty(rule), {converted.get("name") for converted in rules}
         if name := rule.get("name"):
             spellings = (name[:190], *(f"{name[:190]} {n}" for n in range(2, len(rules) + 3)))
-            rule["name"] = next(each for each in spellings if each not in names)
+            rule["name"] = next(spelling for spelling in spellings if spelling not in names)
         earlier, size = self._checked.get(key) or ([], len(_yaml_of(head | {"rules": []}).encode()))
         with self._checking(kind) as reasons:
             # Convert only the new rule to YAML and back. Converting the whole document again for
@@ -256,15 +256,15 @@ def convert(
     """Run an importer over the texts of files. Raises InvalidArgumentError if one is unreadable."""
     conversion = Conversion(service, namespace)
     read = values_in or _values_in
-    values = [each for file, text in files.items() for each in read(file, text)]
+    values = [value for file, text in files.items() for value in read(file, text)]
     with conversion.converting("the input"):
         carry_over(values, conversion)
     documents = conversion.documents.values()
     if not (documents or conversion.notes):
         raise InvalidArgumentError("it contains no rules of that tool", field="FILE")
-    printable = ("".join(c if c.isprintable() else " " for c in each) for each in conversion.notes)
-    text = "".join(f"# {each}\n" for each in printable) + "---\n".join(map(_yaml_of, documents))
-    count = sum(len(each.get("rules", [each])) for each in documents)
+    printable = ("".join(c if c.isprintable() else " " for c in note) for note in conversion.notes)
+    text = "".join(f"# {line}\n" for line in printable) + "---\n".join(map(_yaml_of, documents))
+    count = sum(len(document.get("rules", [document])) for document in documents)
     return Converted(text, count, tuple(conversion.notes))
 
 
@@ -277,7 +277,7 @@ def _values_in(file: str, text: str) -> list[Any]:
                 # Fall back to the YAML parser, which accepts JSON with trailing commas and reports
                 # the position of an error.
                 text = _STRING_OR_COMMENT.sub(_blank_comment, text).replace("\t", " ")
-        return [each.data() for each in read_yaml(text, size_max=limits.RULE_FILE_BYTES_MAX)]
+        return [node.data() for node in read_yaml(text, size_max=limits.RULE_FILE_BYTES_MAX)]
     except (SsGovernError, RecursionError, ValueError) as error:
         raise InvalidArgumentError(f"{file}: {error}", field="FILE") from None
 
@@ -303,8 +303,8 @@ _RuleDumper.add_representer(str, _RuleDumper.represent_str)
 
 
 def _yaml_of(document: Plain) -> str:
-    head = {name: each for name, each in document.items() if not isinstance(each, list | dict)}
-    rest = {name: each for name, each in document.items() if name not in head}
+    head = {name: value for name, value in document.items() if not isinstance(value, list | dict)}
+    rest = {name: value for name, value in document.items() if name not in head}
     return "".join(
         yaml.dump(
             part, Dumper=_RuleDumper, sort_keys=False, allow_unicode=True, default_flow_style=flow
@@ -315,7 +315,7 @@ def _yaml_of(document: Plain) -> str:
 
 
 def _without_empty(rule: Plain) -> Plain:
-    return {name: each for name, each in rule.items() if each not in (None, "", {}, [])}
+    return {name: value for name, value in rule.items() if value not in (None, "", {}, [])}
 
 
 def _plain(name: str) -> str:
@@ -366,7 +366,7 @@ def calls_per(count: float, period_s: float = 1) -> str:
     """Format a rate, such as `5/s`. A fractional count is scaled up together with the period, so
     that 0.5 calls per second become `5/10s`.
     """
-    scale = next((each for each in (1, 10, 100) if not round(count * each, 6) % 1), 1000)
+    scale = next((factor for factor in (1, 10, 100) if not round(count * factor, 6) % 1), 1000)
     period = seconds(float(period_s * scale))
     return f"{round(count * scale)}/{'s' if period == '1s' else period}"
 

@@ -58,7 +58,7 @@ class ForeignRoute:
     def targets(self) -> list[str]:
         """The services and URLs that it forwards to."""
         forward = self.fields.get("forward", [])
-        return [forward] if isinstance(forward, str) else [each["to"] for each in forward]
+        return [forward] if isinstance(forward, str) else [side["to"] for side in forward]
 
 
 class EntryWriter:
@@ -127,16 +127,16 @@ class EntryWriter:
             headers = route.match.setdefault("headers", {})
             route.faults += ["it has two conditions on the host"] * ("host" in headers)
             headers["host"] = route.hosts.expressions
-        if route.timeout_ms and any("://" in each for each in route.targets):
+        if route.timeout_ms and any("://" in target for target in route.targets):
             route.fields["timeout"] = seconds(route.timeout_ms / 1000)
             self.conversion.note("the time-out of its URL now runs until the end of the response")
         entries = []
         try:
             entries = [] if route.faults else list(_entries(route, self.conversion))
-            for each in entries:
-                rule = _parsed(each, hosts)
-                if route.rewrites_back and "forward" in each and swapped_prefixes(rule):
-                    each["rewrite-back"] = True
+            for converted in entries:
+                rule = _parsed(converted, hosts)
+                if route.rewrites_back and "forward" in converted and swapped_prefixes(rule):
+                    converted["rewrite-back"] = True
                 for branch in filter(withheld_credentials, rule.branches):
                     self.conversion.note(
                         f"{branch.target} no longer receives your users' cookies and credentials:"
@@ -207,8 +207,8 @@ def _parsed(entry: Plain, hosts: list[str]) -> EntryRule:
 
 
 def _paths_of(route: ForeignRoute) -> list[str]:
-    patterns = (path_pattern(each, fits_slash=route.fits_slash) for each in route.paths)
-    return list(dict.fromkeys(path for each in patterns for path in each.paths))
+    patterns = (path_pattern(path, fits_slash=route.fits_slash) for path in route.paths)
+    return list(dict.fromkeys(path for pattern in patterns for path in pattern.paths))
 
 
 def _refusal(route: ForeignRoute, hosts: list[str]) -> tuple[Plain, list[str]]:
@@ -228,14 +228,14 @@ def _entries(route: ForeignRoute, conversion: Conversion) -> Iterator[Plain]:
     def entry(paths: list[str], expression: str = "", **more: str) -> Plain:
         match: Plain = {"path": paths if paths[1:] else paths[0]} if paths else {}
         match |= {"any": [{"path": expression}]} if expression else {}
-        changes = {name: each for name, each in more.items() if each}
+        changes = {name: value for name, value in more.items() if value}
         return {"name": route.name, "match": match | route.match, **route.fields, **changes}
 
     if not ((route.changes or route.query) and "forward" in route.fields):
         yield entry(_paths_of(route))
         return
-    for each in route.paths or ["/**"]:
-        pattern, found = path_pattern(each, fits_slash=route.fits_slash), []
+    for path in route.paths or ["/**"]:
+        pattern, found = path_pattern(path, fits_slash=route.fits_slash), []
         for template in pattern.templates:
             rewriter = Rewriter(template, route.changes, pattern.rest)
             found += (own := rewriter.rewritings())
@@ -260,16 +260,18 @@ def _entries(route: ForeignRoute, conversion: Conversion) -> Iterator[Plain]:
 def _grouped(rewritings: list[Rewriting]) -> list[tuple[list[str], Rewriting]]:
     """Join the rewritings that one entry can do. `/a` fits no other template, so it may move."""
     groups: list[tuple[list[str], Rewriting]] = []
-    for each in reversed(rewritings):
+    for rewriting in reversed(rewritings):
         for at, (paths, kept) in enumerate(groups):
-            is_root = each.rewrite == "/" and each.path.removesuffix("/") == unquote(kept.strip)
-            is_same = not each.rewrite and each.strip == kept.strip
-            may_move = at == 0 or f"{each.path}/*" == kept.path
+            is_root = rewriting.rewrite == "/" and rewriting.path.removesuffix("/") == unquote(
+                kept.strip
+            )
+            is_same = not rewriting.rewrite and rewriting.strip == kept.strip
+            may_move = at == 0 or f"{rewriting.path}/*" == kept.path
             if may_move and not kept.rewrite and (is_same or (is_root and kept.strip)):
-                paths.insert(0, each.path)
+                paths.insert(0, rewriting.path)
                 break
         else:
-            groups.insert(0, ([each.path], each))
+            groups.insert(0, ([rewriting.path], rewriting))
     return groups
 
 

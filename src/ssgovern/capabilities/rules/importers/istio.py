@@ -69,15 +69,20 @@ class _Destination:
 def carry_over(values: list[Any], conversion: Conversion) -> None:
     """Convert the resources of all files."""
     resources = [
-        IstioResource.of(each)
+        IstioResource.of(manifest)
         for value in values
-        for each in as_list(value.get("items", value) if isinstance(value, dict) else value)
-        if isinstance(each, dict) and any(g in str(each.get("apiVersion")) for g in _TRAFFIC_GROUPS)
+        for manifest in as_list(value.get("items", value) if isinstance(value, dict) else value)
+        if isinstance(manifest, dict)
+        and any(g in str(manifest.get("apiVersion")) for g in _TRAFFIC_GROUPS)
     ]
     hosts, destinations = MeshHosts(resources, conversion), dict[str, _Destination]()
     # Where two resources are for one host, Istio prefers the older.
     resources.sort(
-        key=lambda each: (each.kind != "DestinationRule", not each.created, each.created)
+        key=lambda istio_resource: (
+            istio_resource.kind != "DestinationRule",
+            not istio_resource.created,
+            istio_resource.created,
+        )
     )
     for resource in filter(hosts.is_wanted, resources):
         path = "/".join(filter(None, (resource.namespace, resource.name)))
@@ -98,7 +103,7 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
                     _Routing(resource, host, hosts, destination, conversion).convert(origin)
     for service, destination in destinations.items():
         rules = conversion.documents.get((service, "call"), {}).get("rules", [])
-        if destination.policy and all("match" in each for each in rules):
+        if destination.policy and all("match" in rule for rule in rules):
             with conversion.converting(f"DestinationRule {service}"):
                 conversion.add(service, "call", destination.policy)
 
@@ -136,7 +141,7 @@ def _labels(fields: ForeignFields, name: str) -> Plain:
 
 
 def _given(**fields: Any) -> Plain:
-    return {name.replace("_", "-"): each for name, each in fields.items() if each}
+    return {name.replace("_", "-"): value for name, value in fields.items() if value}
 
 
 # --- DestinationRule -----------------------------------------------------------------------
@@ -145,8 +150,8 @@ def _given(**fields: Any) -> Plain:
 def _destination_rule(
     spec: ForeignFields, destination: _Destination, conversion: Conversion
 ) -> None:
-    for each in spec.children("subsets"):
-        name, labels = each.text("name"), _labels(each, "labels")
+    for fields in spec.children("subsets"):
+        name, labels = fields.text("name"), _labels(fields, "labels")
         if destination.subsets.setdefault(name, labels) != labels:
             conversion.note(f"left out its subset {name}: Istio uses the earlier one")
     if destination.policy is not None and spec.take("trafficPolicy"):
@@ -265,7 +270,7 @@ class _Routing:
             fields = ForeignFields(route)
             with conversion.converting(f"{origin}, http[{index}]", fields):
                 matches = _matches(fields, conversion)
-                takes_all |= not matches or any(each in _EVERY_REQUEST for each in matches)
+                takes_all |= not matches or any(match in _EVERY_REQUEST for match in matches)
                 head = {"name": fields.text("name"), "match": any_of(matches)}
                 call = _call(fields, conversion)
                 try:
@@ -296,15 +301,15 @@ class _Routing:
 
     def _target(self, fields: ForeignFields) -> Plain:
         routes = fields.children("route")
-        places = [each.child("destination") for each in routes]
+        places = [foreign.child("destination") for foreign in routes]
         split = [
-            {"to": self._subset(place), "weight": int(each.number("weight"))}
-            for each, place in zip(routes, places, strict=True)
+            {"to": self._subset(place), "weight": int(foreign.number("weight"))}
+            for foreign, place in zip(routes, places, strict=True)
         ]
-        if len({each.child("port").text("number") for each in places} - {""}) > 1:
+        if len({foreign.child("port").text("number") for foreign in places} - {""}) > 1:
             self.conversion.note("not carried over: its ports; an instance has only one")
         target: Plain = {"to": split[0]["to"]} if len(split) == 1 else {"split": split}
-        if any(each["to"] for each in split):
+        if any(part["to"] for part in split):
             target["otherwise"] = "fail"
         if mirror := fields.child("mirror"):
             share = fields.child("mirrorPercentage").number(
@@ -344,14 +349,14 @@ def _note_labels(labels: Plain, holders: str, conversion: Conversion) -> None:
 
 def _matches(route: ForeignFields, conversion: Conversion) -> list[Plain]:
     found, every = [], route.children("match")
-    for each in every:
-        gateways = as_list(each.take("gateways"))
+    for fields in every:
+        gateways = as_list(fields.take("gateways"))
         if gateways and "mesh" not in gateways:
-            each.ignore_all()
+            fields.ignore_all()
             continue
-        if gateways and each.take("sourceLabels"):
+        if gateways and fields.take("sourceLabels"):
             raise NotCarriedError("Istio ignores its sourceLabels beside gateways: remove either")
-        found.append(_match(each))
+        found.append(_match(fields))
         _note_labels(found[-1].get("caller-labels", {}), "callers", conversion)
     if every and not found:
         raise NotCarriedError(_FOR_GATEWAYS)
@@ -377,10 +382,10 @@ def _match(fields: ForeignFields) -> Plain:
     fields.ignore("name statPrefix")
 
     def named(name: str) -> Plain:
-        return {key: _pattern(each) for key, each in fields.named(name).items()}
+        return {key: _pattern(foreign) for key, foreign in fields.named(name).items()}
 
     uri, method = fields.child("uri"), fields.child("method")
-    without = [{"headers": {key: each}} for key, each in named("withoutHeaders").items()]
+    without = [{"headers": {key: value}} for key, value in named("withoutHeaders").items()]
     match = _given(
         method=method and _pattern(method),
         path=uri and _path(uri),

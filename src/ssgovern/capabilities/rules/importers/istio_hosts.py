@@ -35,14 +35,14 @@ class IstioResource(NamedTuple):
         head, spec = (
             e if isinstance(e := value.get(n), dict) else {} for n in ("metadata", "spec")
         )
-        texts = (str(head.get(each) or "") for each in ("name", "namespace", "creationTimestamp"))
+        texts = (str(head.get(field) or "") for field in ("name", "namespace", "creationTimestamp"))
         return cls(str(value.get("kind")), next(texts), next(texts), next(texts), spec)
 
     @property
     def hosts(self) -> list[str]:
         """The hosts that it is for."""
         fields = ForeignFields(self.spec)
-        return [str(each) for name in ("host", "hosts") for each in as_list(fields.take(name))]
+        return [str(host) for name in ("host", "hosts") for host in as_list(fields.take(name))]
 
 
 class MeshHosts:
@@ -50,16 +50,16 @@ class MeshHosts:
 
     def __init__(self, resources: Sequence[IstioResource], conversion: Conversion) -> None:
         self._conversion = conversion
-        entries = (each for each in resources if each.kind == "ServiceEntry")
-        self.outside = {h.lower() for each in entries for h in each.hosts if "*" not in h}
+        entries = (resource for resource in resources if resource.kind == "ServiceEntry")
+        self.outside = {h.lower() for resource in entries for h in resource.hosts if "*" not in h}
         """The hosts that a ServiceEntry declares, whose rules become rules for outside hosts."""
         self._namespaces: dict[str, set[str]] = {}
-        for each in resources:
-            for host in each.hosts if each.kind != "ServiceEntry" else ():
-                service, namespace = self._place(host, each)
+        for resource in resources:
+            for host in resource.hosts if resource.kind != "ServiceEntry" else ():
+                service, namespace = self._place(host, resource)
                 if service and namespace:
                     self._namespaces.setdefault(service, set()).add(namespace)
-        every = sorted({each for found in self._namespaces.values() for each in found})
+        every = sorted({name for found in self._namespaces.values() for name in found})
         if conversion.namespace and (others := [e for e in every if e != conversion.namespace]):
             conversion.remark(f"left out the namespaces {', '.join(others)}")
         elif len(every) > 1:

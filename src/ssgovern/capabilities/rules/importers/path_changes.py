@@ -75,8 +75,8 @@ class Rewriter:
     def __init__(self, template: str, changes: list[PathChange], rest: str) -> None:
         self._template, self._changes, self._rest = template, changes, rest
         self._expression = "".join(
-            ("(.*)" if each == "*" else "([^/]+)") if at % 2 else re.escape(encoded_path(each))
-            for at, each in enumerate(WILDCARD.split(template))
+            ("(.*)" if part == "*" else "([^/]+)") if at % 2 else re.escape(encoded_path(part))
+            for at, part in enumerate(WILDCARD.split(template))
         )
 
     def rewritings(self) -> list[Rewriting]:
@@ -85,13 +85,13 @@ class Rewriter:
         found = self._covering(self._template)
         for template in reversed(narrow):
             own = self._covering(template)
-            found = [*(each for each in own if not self.agree(found, each.path)), *found]
+            found = [*(rewrite for rewrite in own if not self.agree(found, rewrite.path)), *found]
         return found
 
     def agree(self, rewritings: list[Rewriting], template: str) -> bool:
         """Whether the rewritings do what the changes do, for examples of a template."""
         return all(
-            next(each for each in rewritings if each.fits(path)).forwarded(path)
+            next(rewriting for rewriting in rewritings if rewriting.fits(path)).forwarded(path)
             == self._changed(path)[0]
             for path in {_example(template, tail, "7") for tail in _OTHER_TAILS}
         )
@@ -99,15 +99,15 @@ class Rewriter:
     def misses_repeats(self, rewritings: list[Rewriting]) -> bool:
         """Whether a change also acts further down in a path or in a longer segment."""
         stem, starts = _example(self._template, "7", "7"), (e.start for e in self._changes)
-        probes = [stem + each.rstrip("/") + end for each in starts if each for end in ("", "/7")]
-        probes += [_example(each.path, "7", "7") + "7" for each in rewritings]
+        probes = [stem + start.rstrip("/") + end for start in starts if start for end in ("", "/7")]
+        probes += [_example(rewriting.path, "7", "7") + "7" for rewriting in rewritings]
         fitting = filter(Rewriting(self._template).fits, probes)
-        return not all(self.agree(rewritings, each) for each in fitting)
+        return not all(self.agree(rewritings, path) for path in fitting)
 
     def _changed(self, path: str) -> tuple[str, list[bool]]:
         """Return what the changes make of a path, and which of them acted."""
         found = re.fullmatch(self._expression, path)
-        names = (each.strip("{}") for each in WILDCARD.findall(self._template))
+        names = (wildcard.strip("{}") for wildcard in WILDCARD.findall(self._template))
         values = dict(zip(names, found.groups() if found else (), strict=False))
         values[self._rest] = f"/{values['*']}" if "*" in values else ""
         acted = []
@@ -163,8 +163,8 @@ class Rewriter:
 def _example(template: str, tail: str, part: str) -> str:
     pieces = enumerate(WILDCARD.split(template))
     return "".join(
-        (tail if each == "*" else f"{part}{at // 2}Z") if at % 2 else encoded_path(each)
-        for at, each in pieces
+        (tail if piece == "*" else f"{part}{at // 2}Z") if at % 2 else encoded_path(piece)
+        for at, piece in pieces
     )
 
 

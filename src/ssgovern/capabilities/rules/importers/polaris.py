@@ -45,9 +45,13 @@ _KEYS = {"headers": "header:", "query": "query:", "caller": "caller", "ip": "ip"
 
 def carry_over(values: list[Any], conversion: Conversion) -> None:
     """Convert the rules of all files, in the order of their priorities."""
-    found = sorted(_rules_in(values, 0), key=lambda each: str(each.get("priority") or 0).zfill(10))
+    found = sorted(
+        _rules_in(values, 0), key=lambda raw_rule: str(raw_rule.get("priority") or 0).zfill(10)
+    )
     if chosen := conversion.namespace:
-        found = [each for each in found if chosen in ({*_namespaces_in(each)} or {chosen})]
+        found = [
+            raw_rule for raw_rule in found if chosen in ({*_namespaces_in(raw_rule)} or {chosen})
+        ]
     if len(namespaces := sorted({*_namespaces_in(found)})) > 1:
         conversion.remark(
             f"services and callers of the namespaces {', '.join(namespaces)} are merged"
@@ -57,7 +61,7 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
         fields = ForeignFields(rule)
         with conversion.converting(f"rule {rule.get('name') or number}", fields):
             fields.ignore(f"{_BOOKKEEPING} priority")
-            next(each for marks, each in _KINDS if fields.has(*marks))(fields, conversion)
+            next(convert for marks, convert in _KINDS if fields.has(*marks))(fields, conversion)
     if conversion.documents:
         conversion.remark("values are now compared with their case, which Polaris for Java ignores")
 
@@ -77,15 +81,17 @@ def _namespaces_in(value: object) -> Iterator[str]:
 
 
 def _rules_in(value: object, depth: int) -> Iterator[Plain]:
-    for each in as_list(value) if depth < 10 else ():
-        if isinstance(each, dict) and any(ForeignFields(each).has(*marks) for marks, _ in _KINDS):
-            yield each
-        elif isinstance(each, dict):
-            envelope = ForeignFields(each)
+    for element in as_list(value) if depth < 10 else ():
+        if isinstance(element, dict) and any(
+            ForeignFields(element).has(*marks) for marks, _ in _KINDS
+        ):
+            yield element
+        elif isinstance(element, dict):
+            envelope = ForeignFields(element)
             for name in (*_ENVELOPES, "circuitBreaker", "lanes"):
                 yield from _rules_in(envelope.take(name), depth + 1)
-        elif isinstance(each, list):
-            yield from _rules_in(each, depth + 1)
+        elif isinstance(element, list):
+            yield from _rules_in(element, depth + 1)
 
 
 # --- conditions ----------------------------------------------------------------------------
@@ -113,13 +119,13 @@ def _patterns(condition: ForeignFields) -> str | list[str]:
         return value.replace("~", "..")
     if comparison not in ("EXACT", "NOT_EQUALS", "IN", "NOT_IN"):
         raise NotCarriedError(f"the comparison {comparison} {value} has no counterpart")
-    values = [each.strip() for each in value.split(",")] if comparison.endswith("IN") else [value]
-    found = [("!" if comparison.startswith("NOT") else "") + exactly(each) for each in values]
+    values = [part.strip() for part in value.split(",")] if comparison.endswith("IN") else [value]
+    found = [("!" if comparison.startswith("NOT") else "") + exactly(text) for text in values]
     return found if len(found) > 1 else found[0]
 
 
 def _labels(fields: ForeignFields, name: str) -> Plain:
-    found = {key: _patterns(each) for key, each in fields.named(name).items()}
+    found = {key: _patterns(foreign) for key, foreign in fields.named(name).items()}
     return {key: patterns for key, patterns in found.items() if patterns and key != "*"}
 
 
@@ -138,11 +144,13 @@ def _argument(fields: ForeignFields, types: tuple[str, ...]) -> tuple[tuple[str,
 
 
 def _match(arguments: list[ForeignFields], conversion: Conversion, **match: Any) -> Plain:
-    match = {name: each for name, each in match.items() if each}
-    for each in arguments:
-        if each.word("type", _OF_ROUTES) == "CUSTOM":
-            conversion.note(f"the custom argument {each.text('key')} became a label of the caller")
-        place, patterns = _argument(each, _OF_ROUTES)
+    match = {name: value for name, value in match.items() if value}
+    for fields in arguments:
+        if fields.word("type", _OF_ROUTES) == "CUSTOM":
+            conversion.note(
+                f"the custom argument {fields.text('key')} became a label of the caller"
+            )
+        place, patterns = _argument(fields, _OF_ROUTES)
         if patterns:
             put_condition(match, place, patterns)
     return match
@@ -215,12 +223,14 @@ def _alternatives(traffic: ForeignFields) -> list[list[ForeignFields]]:
     """Return groups of arguments. A request matches if it fits every argument of one group."""
     arguments = traffic.children("arguments")
     is_any = traffic.word("matchMode", ("AND", "OR")) == "OR"
-    return [[each] for each in arguments] if is_any and arguments else [arguments]
+    return [[fields] for fields in arguments] if is_any and arguments else [arguments]
 
 
 def _old_routing(fields: ForeignFields, conversion: Conversion) -> None:
     service = fields.text("service", "*")
-    rules = [(way, each) for way in ("inbounds", "outbounds") for each in fields.children(way)]
+    rules = [
+        (way, foreign) for way in ("inbounds", "outbounds") for foreign in fields.children(way)
+    ]
     for number, (direction, rule) in enumerate(rules, 1):
         with conversion.converting_part(number, rule):
             rule.ignore("extendInfo")
@@ -249,16 +259,16 @@ def _place_of_label(key: str) -> tuple[str, ...]:
 def _route(
     rule: Plain, fields: ForeignFields, labels: str, callee: str, conversion: Conversion
 ) -> None:
-    if any("ip" in each for each in rule["match"].get("any", [rule["match"]])):
+    if any("ip" in alternative for alternative in rule["match"].get("any", [rule["match"]])):
         raise NotCarriedError("callers do not know their own address: match by a label instead")
     by_priority: dict[float, list[Plain]] = {}
     services = set()
-    for each in fields.children("destinations"):
-        each.ignore("name namespace")
-        services.add(callee if each.text("service", "*") == "*" else each.text("service"))
-        portion = {"to": _labels(each, labels), "weight": int(each.number("weight"))}
-        priority = each.number("priority")
-        if each.flag("isolate"):
+    for foreign in fields.children("destinations"):
+        foreign.ignore("name namespace")
+        services.add(callee if foreign.text("service", "*") == "*" else foreign.text("service"))
+        portion = {"to": _labels(foreign, labels), "weight": int(foreign.number("weight"))}
+        priority = foreign.number("priority")
+        if foreign.flag("isolate"):
             # An isolated destination must get no calls. By default, a route whose destinations are
             # all gone falls back to any instance, including isolated ones. So make it fail instead.
             rule = rule | {"otherwise": "fail"}
@@ -279,7 +289,7 @@ def _rate_limit(fields: ForeignFields, conversion: Conversion) -> None:
     match, by, combines = _interface(method), [], fields.flag("regex_combine")
     if match and method.word("type", _COMPARISONS) != "EXACT" and not combines:
         by.append("path")
-    conditions = [_argument(each, _OF_LIMITS) for each in fields.children("arguments")]
+    conditions = [_argument(foreign, _OF_LIMITS) for foreign in fields.children("arguments")]
     # Polaris repeats the arguments as labels, for its older clients.
     labels = _labels(fields, "labels")
     for place, patterns in conditions or [(_place_of_label(k), v) for k, v in labels.items()]:
@@ -347,7 +357,9 @@ def _breaker(fields: ForeignFields, conversion: Conversion) -> None:
         tail["never-more-than"] = percent(most)
     if fallback.flag("enable"):
         response = fallback.child("response")
-        headers = {each.text("key"): each.text("value") for each in response.children("headers")}
+        headers = {
+            foreign.text("key"): foreign.text("value") for foreign in response.children("headers")
+        }
         status = int(response.number("code")) or 503
         tail["answer"] = {"status": status, "headers": headers, "body": response.text("body")}
     fallback.ignore("response")
@@ -372,9 +384,9 @@ def _breaker(fields: ForeignFields, conversion: Conversion) -> None:
 
 def _failure(fields: ForeignFields, conversion: Conversion) -> Plain:
     failure: Plain = {}
-    for each in fields.children("error_conditions"):
-        condition = each.child("condition")
-        if each.word("input_type", ("UNKNOWN", "RET_CODE", "DELAY")) == "DELAY":
+    for foreign in fields.children("error_conditions"):
+        condition = foreign.child("condition")
+        if foreign.word("input_type", ("UNKNOWN", "RET_CODE", "DELAY")) == "DELAY":
             condition.ignore("type value_type")
             failure["slower-than"] = seconds(condition.number("value") / 1000)
             failure.setdefault("status", [])
@@ -405,17 +417,17 @@ def _statuses(condition: ForeignFields) -> list[str]:
 
 def _open_when(fields: ForeignFields) -> Plain:
     when: Plain = {}
-    for each in fields.children("trigger_condition"):
+    for foreign in fields.children("trigger_condition"):
         if (
-            each.word("trigger_type", ("UNKNOWN", "ERROR_RATE", "CONSECUTIVE_ERROR"))
+            foreign.word("trigger_type", ("UNKNOWN", "ERROR_RATE", "CONSECUTIVE_ERROR"))
             == "ERROR_RATE"
         ):
-            when["ratio"] = percent(each.number("error_percent"))
-            when["of-at-least"] = int(each.number("minimum_request")) or 1
-            when["within"] = seconds(each.number("interval") or 60.0)
+            when["ratio"] = percent(foreign.number("error_percent"))
+            when["of-at-least"] = int(foreign.number("minimum_request")) or 1
+            when["within"] = seconds(foreign.number("interval") or 60.0)
         else:
-            when["in-a-row"] = int(each.number("error_count"))
-        each.ignore("error_count error_percent interval minimum_request")
+            when["in-a-row"] = int(foreign.number("error_count"))
+        foreign.ignore("error_count error_percent interval minimum_request")
     return when
 
 
@@ -435,9 +447,11 @@ def _lane_group(fields: ForeignFields, conversion: Conversion) -> None:
 def _lane(rule: ForeignFields, entrances: list[str], conversion: Conversion) -> None:
     rule.ignore(f"{_BOOKKEEPING} group_name")
     head, traffic = _head(rule, is_on=rule.flag("enable")), rule.child("traffic_match_rule")
-    match = any_of([_match(each, conversion) for each in _alternatives(traffic)])
+    match = any_of([_match(alternative, conversion) for alternative in _alternatives(traffic)])
     value = rule.text("default_label_value") or head["name"]
-    values = [exactly(str(each)) for each in as_list(rule.take("label_values")) or [value]]
+    values = [
+        exactly(str(label_value)) for label_value in as_list(rule.take("label_values")) or [value]
+    ]
     is_strict = rule.word("match_mode", ("STRICT", "PERMISSIVE")) == "STRICT"
     lane = {
         "name": re.sub("[^a-z0-9]+", "-", value.lower()).strip("-")[:32],

@@ -84,18 +84,18 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
     found = [(value, dict(sentinel_gateway.routes_in(value))) for value in values]
     routes = {name: uri for _, some in found for name, uri in some.items()}
     listed = (entry for value, some in found if not some for entry in _entries_in(value))
-    entries = [each for each in listed if isinstance(each, dict)]
+    entries = [raw_rule for raw_rule in listed if isinstance(raw_rule, dict)]
     # The dashboard nests parameter and authority rules in a field named `rule`.
     rules = [
-        each | each["rule"] if isinstance(each.get("rule"), dict) else each for each in entries
+        entry | entry["rule"] if isinstance(entry.get("rule"), dict) else entry for entry in entries
     ]
-    if not any(ForeignFields(each).has("resource", *_SYSTEM) for each in rules):
+    if not any(ForeignFields(raw_rule).has("resource", *_SYSTEM) for raw_rule in rules):
         return
     conversion.remark(_IN_JAVA)
     # `--service` may rename one app, but must not merge several.
     renames = conversion.service and len({str(e["app"]) for e in rules if e.get("app")}) == 1
     apps = [conversion.service if renames else e.get("app") or conversion.service for e in rules]
-    rules = [each | {"app": app} for each, app in zip(rules, apps, strict=True)]
+    rules = [raw_rule | {"app": app} for raw_rule, app in zip(rules, apps, strict=True)]
     for number, rule in enumerate(rules, 1):
         if "apiName" in rule:
             continue
@@ -110,8 +110,12 @@ def _entries_in(value: object) -> list[Any]:
         return as_list(value)
     if not isinstance(value.get("rules"), dict):
         return as_list(value.get("data", value))
-    listed = (entry for each in value["rules"].values() for entry in as_list(each))
-    return [{"app": value.get("appName"), **each} for each in listed if isinstance(each, dict)]
+    listed = (entry for rules_of_app in value["rules"].values() for entry in as_list(rules_of_app))
+    return [
+        {"app": value.get("appName"), **raw_rule}
+        for raw_rule in listed
+        if isinstance(raw_rule, dict)
+    ]
 
 
 def _convert(
@@ -192,7 +196,7 @@ def _paths(route: str, conversion: Conversion) -> str | list[str]:
     )
     if rest := re.fullmatch(r"([^*?]*)/(?:\*\*|\{\*\w+\})", route):
         # Spring's `/**` also fits the path that it follows.
-        paths = [each for each in (rest[1], f"{rest[1]}/*") if each]
+        paths = [path for path in (rest[1], f"{rest[1]}/*") if path]
         if all(map(_is_plain_template, paths[:-1])):
             return paths if len(paths) > 1 else paths[0]
     if _is_plain_template(route):
@@ -209,7 +213,7 @@ def _paths(route: str, conversion: Conversion) -> str | list[str]:
 
 def _is_plain_template(route: str) -> bool:
     """Whether each of a route's wildcards is a `{name}` that is alone in its segment."""
-    return all(re.fullmatch(r"[^{}*?]*(\{\w+\}[^{}*?]*)?", each) for each in route.split("/"))
+    return all(re.fullmatch(r"[^{}*?]*(\{\w+\}[^{}*?]*)?", part) for part in route.split("/"))
 
 
 def _from(
@@ -222,8 +226,8 @@ def _from(
     """
     if resource.at:
         raise NotCarriedError("it depends on the caller's own caller (limitApp)")
-    addresses = [each for each in origins if parse_address(each)]
-    names = [exactly(each) for each in origins if each not in addresses]
+    addresses = [origin for origin in origins if parse_address(origin)]
+    names = [exactly(origin) for origin in origins if origin not in addresses]
     is_rpc = "rpc" in resource.match
     if names or not addresses:
         conversion.remark(_ORIGIN if is_rpc else _PARSED_ORIGIN)
@@ -233,7 +237,7 @@ def _from(
 
     if not addresses:
         # As in Sentinel, a request that names no caller is none of the others.
-        others = ["*", *(f"!{each}" for each in names)]
+        others = ["*", *(f"!{name}" for name in names)]
         listed_names = names if len(names) != 1 else names[0]
         return resource.match | named(others if is_excluding else listed_names)
     conversion.remark(_ADDRESSES)
@@ -258,11 +262,11 @@ def _flow(
         return
     if origin == "other":
         named = {
-            each.text("limitApp", "default")
-            for each in map(ForeignFields, rules)
-            if (each.take("app"), each.take("resource")) == (resource.service, resource.name)
-            and each.has("count")
-            and not each.has("timeWindow", "paramIdx")
+            foreign.text("limitApp", "default")
+            for foreign in map(ForeignFields, rules)
+            if (foreign.take("app"), foreign.take("resource")) == (resource.service, resource.name)
+            and foreign.has("count")
+            and not foreign.has("timeWindow", "paramIdx")
         }
         match = _from(resource, sorted(named - {"default", "other"}), conversion, is_excluding=True)
         by = "caller" if "caller" in match else f"key:{ORIGIN_KEY}" if "keys" in match else "ip"
@@ -374,7 +378,7 @@ def _degrade(fields: ForeignFields, resource: _Resource, conversion: Conversion)
 
 
 def _authority(fields: ForeignFields, resource: _Resource, conversion: Conversion) -> None:
-    origins = [each.strip() for each in fields.text("limitApp").split(",") if each.strip()]
+    origins = [part.strip() for part in fields.text("limitApp").split(",") if part.strip()]
     strategy = fields.number("strategy")
     if not origins or strategy not in (0, 1) or any(fields.unread()):
         raise NotCarriedError("it has no count, and is no authority rule")

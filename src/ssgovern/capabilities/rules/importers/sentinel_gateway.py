@@ -36,8 +36,8 @@ def routes_in(value: object) -> Iterator[tuple[str, str]]:
     if isinstance(value, dict) and "uri" in value and {"id", "route_id"} & value.keys():
         yield str(value.get("id", value.get("route_id"))), str(value["uri"])
     elif isinstance(value, dict | list):
-        for each in value.values() if isinstance(value, dict) else value:
-            yield from routes_in(each)
+        for element in value.values() if isinstance(value, dict) else value:
+            yield from routes_in(element)
 
 
 def service_of(route: str, routes: Mapping[str, str], conversion: Conversion) -> str | None:
@@ -55,7 +55,9 @@ def service_of(route: str, routes: Mapping[str, str], conversion: Conversion) ->
             f"it now applies to the gateway's calls of {service}. While the gateway keeps Sentinel"
             f" and lacks the starter, write {route} as its service instead"
         )
-    if others := [each for each in services if services[each] == service and each != route]:
+    if others := [
+        route_id for route_id in services if services[route_id] == service and route_id != route
+    ]:
         conversion.note(f"it also counts the routes {', '.join(others)}: add a match on the path")
     return service
 
@@ -129,11 +131,11 @@ def _parameter(item: ForeignFields, match: Plain) -> str:
 
 
 def _paths(name: str, app: str, rules: list[Plain]) -> list[str]:
-    groups = [each for each in rules if (each.get("apiName"), each["app"]) == (name, app)]
+    groups = [rule for rule in rules if (rule.get("apiName"), rule["app"]) == (name, app)]
     items = [ForeignFields(e) for group in groups for e in as_list(group.get("predicateItems"))]
     if not items:
         raise NotCarriedError(f"the API group {name} is not in these files: pass its file too")
-    return [path for each in items for path in _patterns(each)]
+    return [path for fields in items for path in _patterns(fields)]
 
 
 def _patterns(item: ForeignFields) -> list[str]:
@@ -143,12 +145,12 @@ def _patterns(item: ForeignFields) -> list[str]:
     if how != _ANT:
         return [f"~{re.escape(pattern)}" if "{" in pattern else exactly(pattern)]
     if prefix := re.fullmatch(r"([^*?{]*)/\*\*", pattern):
-        return [each for each in (prefix[1], f"{prefix[1]}/*") if each]
+        return [path for path in (prefix[1], f"{prefix[1]}/*") if path]
     pieces = _ANT_WILDCARD.split(pattern)
-    if len(pieces) == 1 or any("{" in each for each in pieces[::2]):
+    if len(pieces) == 1 or any("{" in piece for piece in pieces[::2]):
         raise NotCarriedError(f"the prefix {pattern} is no plain Ant pattern: write it by hand")
     expressions = (
-        _ANT_EXPRESSIONS.get(each, "[^/]+") if index % 2 else re.escape(each)
-        for index, each in enumerate(pieces)
+        _ANT_EXPRESSIONS.get(piece, "[^/]+") if index % 2 else re.escape(piece)
+        for index, piece in enumerate(pieces)
     )
     return ["~" + "".join(expressions)]

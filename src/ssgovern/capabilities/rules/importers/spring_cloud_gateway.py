@@ -46,7 +46,7 @@ def carry_over(
     writer = EntryWriter(conversion, security, is_public=is_public)
     own = section(tree, "spring.cloud.gateway")
     servlet = [section(own.raw, "mvc"), section(own.raw, "server.webmvc")]
-    merged = {name: each for name, each in own.raw.items() if name not in ("server", "mvc")}
+    merged = {name: value for name, value in own.raw.items() if name not in ("server", "mvc")}
     for place in (*servlet, section(own.raw, "server.webflux")):
         merged = _merged(merged, place.raw)
     gateway = ForeignFields(merged)
@@ -65,14 +65,14 @@ def carry_over(
         policies = gateway.child("globalcors").named("corsConfigurations")
         defaults = RouteDefaults(
             filters=as_list(gateway.take("defaultFilters") or None),
-            cors={pattern: cors_of(each, conversion) for pattern, each in policies.items()},
+            cors={pattern: cors_of(fields, conversion) for pattern, fields in policies.items()},
             timeout_ms=_timeout_ms(gateway.child("httpclient"), conversion),
             base=path_prefix(base),
             schemes=("lb", *schemes),
             sends_prefix=gateway.child("xForwarded").flag("prefixEnabled", default=True),
         )
-        routes = [ForeignFields(each) for each in as_list(gateway.take("routes") or None)]
-        numbered = sorted(enumerate(routes, 1), key=lambda each: each[1].number("order"))
+        routes = [ForeignFields(route) for route in as_list(gateway.take("routes") or None)]
+        numbered = sorted(enumerate(routes, 1), key=lambda entry: entry[1].number("order"))
         _add_routes([(e.text("id", str(number)), e) for number, e in numbered], defaults, writer)
         if conversion.documents:
             conversion.remark(
@@ -84,7 +84,7 @@ def carry_over(
 
 def _merged(earlier: Any, later: Any) -> Any:
     if isinstance(earlier, dict) and isinstance(later, dict):
-        return earlier | {name: _merged(earlier.get(name), each) for name, each in later.items()}
+        return earlier | {name: _merged(earlier.get(name), value) for name, value in later.items()}
     return earlier + later if isinstance(earlier, list) and isinstance(later, list) else later
 
 
@@ -105,7 +105,9 @@ def _add_routes(
             groups.setdefault(label, []).append(fields)
     for name, fields in routes:
         group = groups.get(_weight_of(fields)[0], [fields])
-        is_alike = all(_apart_from_target(each) == _apart_from_target(fields) for each in group)
+        is_alike = all(
+            _apart_from_target(foreign) == _apart_from_target(fields) for foreign in group
+        )
         if is_alike and fields in group[1:]:
             continue
         with conversion.converting(f"route {name}", fields):
@@ -116,14 +118,16 @@ def _add_routes(
                 reader.route.faults.append(
                     "Weight: the routes of its group differ in more than their uri"
                 )
-            reader.read(fields, [(each.text("uri"), _weight_of(each)[1]) for each in group])
+            reader.read(
+                fields, [(foreign.text("uri"), _weight_of(foreign)[1]) for foreign in group]
+            )
 
 
 def _weight_of(route: ForeignFields) -> tuple[str, str]:
     """Return the group of a route's `Weight` predicate and its weight, or no group."""
-    for each in as_list(route.take("predicates") or None):
+    for predicate in as_list(route.take("predicates") or None):
         with suppress(NotCarriedError):
-            name, arguments = definition_of(each)
+            name, arguments = definition_of(predicate)
             if name == "Weight":
                 is_nested = isinstance(arguments.take("weight"), dict)
                 given = arguments.child("weight") if is_nested else arguments

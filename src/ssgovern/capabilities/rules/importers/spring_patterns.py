@@ -61,10 +61,10 @@ def path_pattern(pattern: str, *, fits_slash: bool) -> PathPattern:
 
 def _expression_of(pattern: str) -> str:
     return "".join(
-        _FORMS.get(each, f"({each[1:-1].partition(':')[2] or '[^/]+'})")
+        _FORMS.get(part, f"({part[1:-1].partition(':')[2] or '[^/]+'})")
         if at % 2
-        else re.escape(encoded_path(each))
-        for at, each in enumerate(_PIECES.split(pattern))
+        else re.escape(encoded_path(part))
+        for at, part in enumerate(_PIECES.split(pattern))
     )
 
 
@@ -81,22 +81,22 @@ class HostPatterns(NamedTuple):
 
 def host_patterns(patterns: list[str]) -> HostPatterns:
     """Translate patterns in which `*` stands for one label, and `**` for any number, or none."""
-    names = [re.sub(r":([0-9]+|\*|\{\w+\})$", "", each).lower() for each in patterns]
-    found = [re.fullmatch(r"(?:(\*\*?|\{\w+\})\.)?([a-z0-9_.-]+)", each) for each in names]
+    names = [re.sub(r":([0-9]+|\*|\{\w+\})$", "", pattern).lower() for pattern in patterns]
+    found = [re.fullmatch(r"(?:(\*\*?|\{\w+\})\.)?([a-z0-9_.-]+)", name) for name in names]
     hosts: list[str] = []
-    for each in filter(None, found) if all(found) else ():
-        hosts += [each[2]] * (each[1] in (None, "**")) + [f"*.{each[2]}"] * bool(each[1])
-    is_exact = all(each and each[1] in (None, "**") for each in found)
-    return HostPatterns(sorted({*hosts}), [_host_expression(each) for each in names], is_exact)
+    for match in filter(None, found) if all(found) else ():
+        hosts += [match[2]] * (match[1] in (None, "**")) + [f"*.{match[2]}"] * bool(match[1])
+    is_exact = all(match and match[1] in (None, "**") for match in found)
+    return HostPatterns(sorted({*hosts}), [_host_expression(name) for name in names], is_exact)
 
 
 def _host_expression(name: str) -> str:
     forms = {"**.": r"(.+\.)?", ".**": r"(\.[^:]+)?", "**": "[^:]*", "*": "[^.:]*", "?": "[^.:]"}
     pieces = re.split(rf"(\*\*\.|\.\*\*$|\*\*|\*|\?|{_VARIABLE})", name)
     expression = "".join(
-        forms.get(each, f"({each[1:-1].partition(':')[2] or '[^.:]+'})")
+        forms.get(piece, f"({piece[1:-1].partition(':')[2] or '[^.:]+'})")
         if at % 2
-        else re.escape(each)
-        for at, each in enumerate(pieces)
+        else re.escape(piece)
+        for at, piece in enumerate(pieces)
     )
     return f"~(?i){expression}(:[0-9]+)?"

@@ -99,7 +99,7 @@ class RouteReader:
         predicates = as_list(fields.take("predicates") or None)
         # Spring numbers the default filters and the route's own separately, then sorts them all.
         pairs = zip_longest(self._defaults.filters, as_list(fields.take("filters") or None))
-        filters = [each for pair in pairs for each in pair if each is not None]
+        filters = [value for pair in pairs for value in pair if value is not None]
         for read, definitions in ((self._predicate, predicates), (self._filter, filters)):
             for definition in definitions:
                 name = "a filter"
@@ -127,7 +127,7 @@ class RouteReader:
         if base := self._defaults.base:
             # Older versions need the base in each pattern, and newer ones add it.
             self._conversion.remark(f"paths that did not begin with the base path {base} now do")
-            paths = (f"/{each.removeprefix('/')}" for each in self.route.paths or ["/**"])
+            paths = (f"/{path.removeprefix('/')}" for path in self.route.paths or ["/**"])
             self.route.paths = [e if f"{e}/".startswith(f"{base}/") else base + e for e in paths]
 
     def _read_metadata(self, metadata: ForeignFields) -> None:
@@ -145,12 +145,12 @@ class RouteReader:
             )
 
     def _global_cors(self) -> Plain:
-        paths = [f"{each}/" for each in self.route.paths or ["/**"]]
+        paths = [f"{path}/" for path in self.route.paths or ["/**"]]
         for pattern, policy in self._defaults.cors.items():
             start = self._defaults.base + pattern.removesuffix("**")
-            if pattern.endswith("/**") and all(each.startswith(start) for each in paths):
+            if pattern.endswith("/**") and all(path.startswith(start) for path in paths):
                 return policy
-            fixed = [re.split(r"[*?{]", each)[0] for each in (start, *paths)]
+            fixed = [re.split(r"[*?{]", path)[0] for path in (start, *paths)]
             if any(e.startswith(fixed[0]) or fixed[0].startswith(e) for e in fixed[1:]):
                 self._conversion.note(f"not carried over: CORS for {pattern}, a part of its paths")
         return {}
@@ -222,14 +222,14 @@ class RouteReader:
                 tested = "a header's values as one text" if name == "Header" else "only the first"
                 self._conversion.remark(f"of several values, {name} now tests {tested}")
         elif name in ("After", "Before", "Between"):
-            moments = [_moment(arguments.text(each)) for each in keys]
+            moments = [_moment(arguments.text(key)) for key in keys]
             if name != "Before" and moments[0] > datetime.now(UTC):
                 raise NotCarriedError("an entry cannot begin later: import the route again then")
             if name != "After":
                 until = self.route.fields.get("until", "9")
                 self.route.fields["until"] = min(until, moments[-1].isoformat())
         elif name != "Weight":
-            items = [each for key in keys for each in listed(arguments.take(key))]
+            items = [value for key in keys for value in listed(arguments.take(key))]
             self._list_predicate(name, items, arguments)
         return name != "Weight"
 
@@ -246,16 +246,16 @@ class RouteReader:
         ):
             raise NotCarriedError("it is empty, or given twice")
         if name == "Path":
-            for each in items:
-                if each[0] != "/" or "//" in each:
-                    note(f"{each} is read with single slashes, though Spring may never match it")
-            route.paths = [re.sub("//+", "/", each) for each in items]
+            for item in items:
+                if item[0] != "/" or "//" in item:
+                    note(f"{item} is read with single slashes, though Spring may never match it")
+            route.paths = [re.sub("//+", "/", item) for item in items]
         elif name == "Host":
             route.hosts = host_patterns(items)
             self._conversion.remark("Host now ignores a request's port and letter case")
         elif name == "Method":
-            put_condition(route.match, ("method",), [each.upper() for each in items])
-            if not all(each.isupper() for each in items):
+            put_condition(route.match, ("method",), [item.upper() for item in items])
+            if not all(item.isupper() for item in items):
                 note("its methods are read in capitals, though Spring may never match them")
         elif route.fields.setdefault("allow", items) != items:
             raise NotCarriedError("it is given twice")
@@ -352,10 +352,10 @@ def definition_of(definition: object) -> tuple[str, ForeignFields]:
     if isinstance(definition, dict):
         fields = ForeignFields(definition)
         name, given = fields.text("name"), ForeignFields(fields.take("args") or None).raw
-        unnamed = [str(each) for key, each in given.items() if key.startswith("_genkey_")]
-        given = {key: each for key, each in given.items() if not key.startswith("_genkey_")}
+        unnamed = [str(value) for key, value in given.items() if key.startswith("_genkey_")]
+        given = {key: value for key, value in given.items() if not key.startswith("_genkey_")}
     else:
-        name, _, rest = (each.strip() for each in str(definition).partition("="))
+        name, _, rest = (part.strip() for part in str(definition).partition("="))
         given, unnamed = {}, listed(rest)
     keys = _ARGUMENTS.get(name, "").split()
     if keys and keys[0] in ("patterns", "sources", "methods"):
@@ -364,8 +364,8 @@ def definition_of(definition: object) -> tuple[str, ForeignFields]:
         unnamed[1:] = [",".join(unnamed[1:])]
     # Spring splits the short form at every comma, and ignores what it has no argument for.
     extra = {
-        f"'{each}' (which Spring ignores too)": each
-        for each in unnamed[len(keys) :]
+        f"'{value}' (which Spring ignores too)": value
+        for value in unnamed[len(keys) :]
         if name != "Retry"
     }
     return name or "a filter without a name", ForeignFields(
@@ -429,10 +429,12 @@ def _status(text: str) -> int:
 
 
 def _retry(arguments: ForeignFields) -> Plain:
-    statuses = [str(_status(each)) for each in listed(arguments.take("statuses"))]
+    statuses = [str(_status(status)) for status in listed(arguments.take("statuses"))]
     series = listed(arguments.take("series")) if arguments.has("series") else ["SERVER_ERROR"]
     classes = {"SERVER_ERROR": "5xx", "CLIENT_ERROR": "4xx"}
-    statuses += [classes[each.upper()] for each in series if each.upper() in classes]
+    statuses += [
+        classes[series_name.upper()] for series_name in series if series_name.upper() in classes
+    ]
     return {
         "attempts": int(arguments.number("retries", 3)) + 1,
         "on": ["connect", "refused", "reset", "timeout", *statuses],
@@ -444,7 +446,7 @@ def cors_of(fields: ForeignFields, conversion: Conversion) -> Plain:
     """Return the `cors` of an entry, which is empty if no origin is allowed."""
     origins = listed(fields.take("allowedOrigins")) + listed(fields.take("allowedOriginPatterns"))
     policy: Plain = {
-        "origins": [each.removesuffix("/") for each in origins],
+        "origins": [origin.removesuffix("/") for origin in origins],
         "methods": listed(fields.take("allowedMethods")) or ["GET", "HEAD"],
         "headers": listed(fields.take("allowedHeaders")),
         "expose": listed(fields.take("exposedHeaders")),
@@ -454,4 +456,4 @@ def cors_of(fields: ForeignFields, conversion: Conversion) -> Plain:
     if policy["credentials"] and "*" in origins:
         conversion.note("CORS allows cookies only for origins that are listed: list them")
         policy["credentials"] = False
-    return {name: each for name, each in policy.items() if each} if origins else {}
+    return {name: value for name, value in policy.items() if value} if origins else {}

@@ -52,8 +52,8 @@ def settings_of(documents: list[Any], conversion: Conversion) -> tuple[Plain, st
     """Merge documents as Spring does. Also return a setting that suggests a log-in, or ""."""
     # Nacos holds dynamic routes as a bare list.
     given = [{"spring.cloud.gateway.routes": e} if isinstance(e, list) else e for e in documents]
-    flattened = [_settings_in(each) for each in given]
-    mappings = [each for each in given if isinstance(each, dict)]
+    flattened = [_settings_in(element) for element in given]
+    mappings = [element for element in given if isinstance(element, dict)]
     active = active_profiles(
         mappings, None, partial(_resolved, Placeholders({}, mappings, secret=True))
     )
@@ -62,8 +62,8 @@ def settings_of(documents: list[Any], conversion: Conversion) -> tuple[Plain, st
         names = [".".join(relaxed(str(step)) for step in path) for path, _ in found]
         security = security or next((e[0] for e in map(_SECURITY.match, names) if e), "")
         profiles = condition_of(document)
-        is_relevant = any(each.startswith(("zuul.", "spring.cloud.gateway.")) for each in names)
-        if not profiles or any(holds(each, active) for each in profiles):
+        is_relevant = any(name.startswith(("zuul.", "spring.cloud.gateway.")) for name in names)
+        if not profiles or any(holds(profile, active) for profile in profiles):
             applied.append((document, found))
             if profiles and is_relevant:
                 conversion.remark(f"took the settings for the active profile {', '.join(profiles)}")
@@ -72,7 +72,7 @@ def settings_of(documents: list[Any], conversion: Conversion) -> tuple[Plain, st
                 f"left out the settings for the profile {', '.join(profiles)}: to import "
                 "them, set spring.profiles.active in a file that you name last"
             )
-            is_filtered = any(re.search("filters|ignoredpatterns", each) for each in names)
+            is_filtered = any(re.search("filters|ignoredpatterns", name) for name in names)
             security = security or f"the profile {profiles[0]}" * is_filtered
     tree: dict[Any, Any] = {}
     placeholders = Placeholders({}, [e for e, _ in applied if isinstance(e, dict)], secret=True)
@@ -106,12 +106,12 @@ def _resolved(placeholders: Placeholders, text: str) -> str:
 
 def _flat(tree: Any, path: _Path) -> Iterator[tuple[_Path, str]]:
     if isinstance(tree, dict) and tree and len(path) <= _DEPTH_MAX:
-        for key, each in tree.items():
+        for key, child in tree.items():
             steps = (int(i) if i.isdecimal() else i or name for i, name in _STEP.findall(str(key)))
-            yield from _flat(each, (*path, *steps))
+            yield from _flat(child, (*path, *steps))
     elif isinstance(tree, list) and tree and len(path) <= _DEPTH_MAX:
-        for index, each in enumerate(tree):
-            yield from _flat(each, (*path, index))
+        for index, child in enumerate(tree):
+            yield from _flat(child, (*path, index))
     elif path:
         yield path, "" if tree in (None, [], {}) else str(tree)
 
@@ -134,21 +134,21 @@ def _put(tree: dict[Any, Any], path: _Path, value: str, replaced: set[int]) -> N
 def _same(tree: dict[Any, Any], name: str) -> str:
     if name in tree:
         return name
-    return next((each for each in tree if relaxed(str(each)) == relaxed(name)), name)
+    return next((key for key in tree if relaxed(str(key)) == relaxed(name)), name)
 
 
 def _with_lists(tree: Any) -> Any:
     if not isinstance(tree, dict):
         return tree
-    if tree and all(isinstance(each, int) for each in tree):
-        return [_with_lists(tree[each]) for each in sorted(tree)]
-    return {str(key): _with_lists(each) for key, each in tree.items()}
+    if tree and all(isinstance(key, int) for key in tree):
+        return [_with_lists(tree[key]) for key in sorted(tree)]
+    return {str(key): _with_lists(child) for key, child in tree.items()}
 
 
 def listed(value: object) -> list[str]:
     """Return the items of a setting that is a list, or text with commas."""
     items = value if isinstance(value, list) else str(value or "").split(",")
-    return [text for each in items if (text := str(each).strip())]
+    return [text for item in items if (text := str(item).strip())]
 
 
 def section(tree: Plain, name: str) -> ForeignFields:

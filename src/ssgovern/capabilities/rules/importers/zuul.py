@@ -46,7 +46,7 @@ def carry_over(values: list[Any], conversion: Conversion, *, is_public: bool = F
                 # Versions of Zuul differ in whether the pattern includes the prefix.
                 is_whole = pattern.startswith((f"{prefix}/", "/**"))
                 paths = [pattern] if is_whole else [pattern, f"{prefix}/{pattern.lstrip('/')}"]
-                paths = [context + each for each in paths]
+                paths = [context + route_path for route_path in paths]
                 writer.add(ForeignRoute("ignored", paths, fields={"answer": {"status": 404}}))
         if listed(zuul.take("ignoredServices")) != ["*"]:
             conversion.note("Zuul also exposes services without a route: write an entry for each")
@@ -70,15 +70,15 @@ def carry_over(values: list[Any], conversion: Conversion, *, is_public: bool = F
 def _by_path(routes: Plain, conversion: Conversion) -> dict[str, tuple[str, ForeignFields]]:
     """Return the routes as Zuul tries them: the last of each path, and that for every path last."""
     found: dict[str, tuple[str, ForeignFields]] = {}
-    for name, each in routes.items():
+    for name, route in routes.items():
         with conversion.converting(f"route {name}"):
-            fields = ForeignFields(each if isinstance(each, dict) else {"path": each})
+            fields = ForeignFields(route if isinstance(route, dict) else {"path": route})
             fields.ignore("id customSensitiveHeaders")
             path = "/" + fields.text("path", f"/{name}/**").removeprefix("/")
             if path in found:
                 conversion.note(f"replaces the route {found[path][0]} of the same path, as in Zuul")
             found[path] = name, fields
-    return dict(sorted(found.items(), key=lambda each: each[0] == "/**"))
+    return dict(sorted(found.items(), key=lambda entry: entry[0] == "/**"))
 
 
 def _forward(
@@ -115,12 +115,12 @@ def _forward(
 def _timeout_ms(service: str, tree: Plain, conversion: Conversion) -> float:
     """Return the shorter of the time-outs that Ribbon and Hystrix have for a service."""
     ribbons = [section(tree, f"{service}.ribbon"), section(tree, "ribbon")]
-    read_ms = next(filter(None, [each.number("ReadTimeout") for each in ribbons]), 0)
-    for each in ribbons:
-        if unread := list(each.unread()):
+    read_ms = next(filter(None, [fields.number("ReadTimeout") for fields in ribbons]), 0)
+    for fields in ribbons:
+        if unread := list(fields.unread()):
             conversion.remark(f"not carried over: {', '.join(unread)}")
-    commands = [f"hystrix.command.{each}.execution" for each in (service, "default")]
-    switches = (section(tree, f"{each}.timeout").text("enabled") for each in commands)
+    commands = [f"hystrix.command.{command}.execution" for command in (service, "default")]
+    switches = (section(tree, f"{command}.timeout").text("enabled") for command in commands)
     limits = (
         section(tree, f"{e}.isolation.thread").number("timeoutInMilliseconds") for e in commands
     )
@@ -133,9 +133,9 @@ def _timeout_ms(service: str, tree: Plain, conversion: Conversion) -> float:
 
 
 def _hide_headers(route: ForeignRoute, fields: ForeignFields, zuul: ForeignFields) -> None:
-    source = next((each for each in (fields, zuul) if each.has("sensitiveHeaders")), None)
+    source = next((foreign for foreign in (fields, zuul) if foreign.has("sensitiveHeaders")), None)
     hidden = listed(source.take("sensitiveHeaders")) if source else _SENSITIVE
-    if hidden := [each.lower() for each in (*hidden, *listed(zuul.take("ignoredHeaders")))]:
+    if hidden := [header.lower() for header in (*hidden, *listed(zuul.take("ignoredHeaders")))]:
         for side in ("request", "response"):
             route.fields.setdefault("headers", {}).setdefault(side, {})["remove"] = hidden
 

@@ -54,7 +54,7 @@ def java_notes(documents: Iterable[RuleDocument], now_s: float) -> list[str]:
     """Return where a Java application finds each rule, and which fields it ignores."""
     listed = list(documents)
     notes = dict.fromkeys(sentinel.special_resources(listed))
-    unshown = {(each.rule.id, each.library) for each in left_out(listed, now_s)}
+    unshown = {(omission.rule.id, omission.library) for omission in left_out(listed, now_s)}
     for document in listed:
         if document.kind == "entry":
             notes[f"{document.title} is for ss-govern's gateway, not Spring Cloud Gateway"] = None
@@ -75,7 +75,7 @@ def java_summary(documents: Sequence[RuleDocument]) -> Iterator[str]:
     """Say what each library makes of documents of which `left_out` names no rule."""
     for library in (SENTINEL, DUBBO):
         rules = (rule for e in documents if e.kind in library.obeys for rule in e.rules)
-        if ignored := {each.kind for each in documents} - {*library.obeys}:
+        if ignored := {document.kind for document in documents} - {*library.obeys}:
             yield f"{library.title} ignores rules of the kind {', '.join(sorted(ignored))}."
         elif not any(map(library.gaps_in, rules)):
             yield f"{library.title} can express every rule."
@@ -92,16 +92,18 @@ def _places(service: str, alone: RuleSet) -> Iterator[str]:
             if sentinel.feign_resource(rule):
                 how = "has feign.sentinel.enabled"
             yield f"in a caller that reads CALLER-{found.type}-rules and {how}"
-    if any(each.translation for each in gateway.of_gateway(alone)):
+    if any(expression.translation for expression in gateway.of_gateway(alone)):
         items = f"{own}{gateway.FLOWS} and {own}{gateway.API_GROUPS}"
         yield f"if {own} is a Spring Cloud Gateway that reads {items}"
-    if alone.limits and any(each.translation for each in gateway.of_route(service, alone)):
+    if alone.limits and any(
+        expression.translation for expression in gateway.of_route(service, alone)
+    ):
         yield f"in a Spring Cloud Gateway that reads GATEWAY{gateway.FLOWS}, to the route id {own}"
 
 
 def _sentinel_obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
     """Yield the obstacles of an ordinary application, with what a gateway does instead."""
-    plain = {each.rule.id: each.obstacle for each in sentinel.expressions(rules)}
+    plain = {expression.rule.id: expression.obstacle for expression in sentinel.expressions(rules)}
     for rule, found, obstacle in (*gateway.of_gateway(rules), *gateway.of_route("-", rules)):
         if rule.id not in plain and obstacle:
             yield rule, obstacle

@@ -112,7 +112,7 @@ def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
         *_routes(rules),
         *_calls(rules),
     ]
-    return ((each.rule, each.obstacle) for each in found if each.obstacle)
+    return ((expression.rule, expression.obstacle) for expression in found if expression.obstacle)
 
 
 def has_split(rules: RuleSet) -> bool:
@@ -123,13 +123,13 @@ def has_split(rules: RuleSet) -> bool:
 def selections(rule: Rule) -> list[Labels]:
     """Return the labels by which a rule selects providers."""
     if isinstance(rule, RouteRule):
-        return [each for each in _targets(rule) if each]
+        return [target for target in _targets(rule) if target]
     return [rule.members] if isinstance(rule, LaneRule) else []
 
 
 def mapped_applications(mapping: bytes) -> set[str]:
     """Return the applications in an interface's mapping item."""
-    return {each.strip() for each in mapping.decode(errors="replace").split(",")} - {""}
+    return {part.strip() for part in mapping.decode(errors="replace").split(",")} - {""}
 
 
 def subject_of(service: str) -> str:
@@ -152,7 +152,11 @@ def _encoded(version: str, **members: object) -> bytes:
 
 def is_only_http(match: Match) -> bool:
     """Whether a match requires an HTTP method, path, query or cookie, which Dubbo calls lack."""
-    needs = (match.method, match.path, *(each for _, each in (*match.query, *match.cookies)))
+    needs = (
+        match.method,
+        match.path,
+        *(patterns for _, patterns in (*match.query, *match.cookies)),
+    )
     return any(pattern[:1] != "!" for patterns in needs for pattern in patterns)
 
 
@@ -205,7 +209,7 @@ def _labels(labels: Labels) -> list[str]:
 
 def _addresses(found: Selected) -> list[str]:
     """Return the addresses of some providers; none if Dubbo finds them by their labels."""
-    addresses = {address for each in found.members for address in each.addresses}
+    addresses = {address for member in found.members for address in member.addresses}
     return sorted(filter(_ADDRESS.fullmatch, addresses)) if found.needs_addresses else []
 
 
@@ -227,17 +231,17 @@ def _destination(labels: Labels, providers: Sequence[Provider] = ()) -> str:
 def render_conditions(key: str, rules: RuleSet, providers: Sequence[Provider]) -> bytes | None:
     """Return the condition rule for `INTERFACE:VERSION:GROUP`, or None if there is none."""
     interface = key.partition(":")[0]
-    routes = [each for each in _routes(rules) if each.translation is not None]
+    routes = [expression for expression in _routes(rules) if expression.translation is not None]
     found = [express(rule, _switch).translation for rule in rules.switches]
-    found += [each.translation for each in routes if _targets(each.rule) != [()]]
+    found += [expression.translation for expression in routes if _targets(expression.rule) != [()]]
     listed = [
-        (when, [(_destination(to, providers), weight) for to, weight in each.portions])
-        for each in found
-        if each is not None and (when := each.selection.when(interface)) is not None
+        (when, [(_destination(to, providers), weight) for to, weight in condition.portions])
+        for condition in found
+        if condition is not None and (when := condition.selection.when(interface)) is not None
     ]
     if not listed:
         return None
-    force = any(each.rule.otherwise == "fail" for each in routes)
+    force = any(expression.rule.otherwise == "fail" for expression in routes)
     head = {"scope": "service", "key": key, "force": force, "runtime": True}
     if all(len(portions) <= 1 for _, portions in listed):
         # Versions before Dubbo 3.3 read only this form, which has no weights.
@@ -256,7 +260,7 @@ def _switch(rule: SwitchRule) -> _Condition:
 
 
 def _targets(rule: RouteRule) -> list[Labels]:
-    return [each.to for each in rule.split if each.weight] or [rule.to]
+    return [side.to for side in rule.split if side.weight] or [rule.to]
 
 
 def _route(rule: RouteRule) -> _Condition:
@@ -267,12 +271,12 @@ def _route(rule: RouteRule) -> _Condition:
     if len(targets) > 1:
         require(not rule.sticky, "its weights are not 'sticky'")
         require(rule.otherwise == "any", "it moves the weight of an empty side to the others")
-    weights = [each.weight for each in rule.split if each.weight] or [1]
+    weights = [side.weight for side in rule.split if side.weight] or [1]
     factor = max(1, _WEIGHT_SUM // sum(weights))
-    weights = [each * factor for each in weights]
-    for each in targets:
+    weights = [weight * factor for weight in weights]
+    for target in targets:
         # This raises if Dubbo cannot express the labels.
-        _destination(each)
+        _destination(target)
     return _Condition(selection, tuple(zip(targets, weights, strict=True)))
 
 
@@ -286,10 +290,10 @@ def _routes(rules: RuleSet) -> Iterator[Expression[RouteRule, _Condition]]:
         )
         return found
 
-    for each in express_in_order(rules.routes, translate, _route_conflict):
-        if each.translation is not None:
-            otherwise = each.rule.otherwise
-        yield each
+    for expression in express_in_order(rules.routes, translate, _route_conflict):
+        if expression.translation is not None:
+            otherwise = expression.rule.otherwise
+        yield expression
 
 
 def _route_conflict(earlier: Expression[RouteRule, _Condition], rule: RouteRule, _: object) -> str:
@@ -333,7 +337,11 @@ def _string_match(patterns: Patterns) -> Mapping[str, str]:
         _require_plain(pattern)
     if len(patterns) == 1 and is_literal(patterns[0]):
         return {"exact": patterns[0]}
-    return {"regex": "|".join(".*".join(map(re.escape, each.split("*"))) for each in patterns)}
+    return {
+        "regex": "|".join(
+            ".*".join(map(re.escape, alternative.split("*"))) for alternative in patterns
+        )
+    }
 
 
 # --- override rules ------------------------------------------------------------------------
@@ -346,7 +354,7 @@ def render_overrides(key: str, rules: RuleSet) -> bytes | None:
     for rule, found, _ in _calls(rules):
         if found is None or not found.parameters or found.selection.when(interface) is None:
             continue
-        prefixes = [f"{each}." for each in _methods(found, interface)] or [""]
+        prefixes = [f"{method}." for method in _methods(found, interface)] or [""]
         parameters = {p + name: value for p in prefixes for name, value in found.parameters.items()}
         callers = {"applications": rule.match.caller} if rule.match.caller else {}
         configs.append({"side": "consumer", **callers, "parameters": parameters})
@@ -369,7 +377,9 @@ def _calls(rules: RuleSet) -> Iterator[Expression[CallRule, _Override]]:
 def _call(rule: CallRule) -> _Override:
     require_only(rule.match, "caller", "rpc")
     selection = _selection(rule.match)
-    methods = [each for listed in selection.methods.values() for each in listed if each != "*"]
+    methods = [
+        method for listed in selection.methods.values() for method in listed if method != "*"
+    ]
     require(all(map(is_literal, (*rule.match.caller, *methods))), "it needs names, not patterns")
     require(rule.connections is None, "it has no pool of 'connections'")
     parameters = {}
@@ -380,7 +390,9 @@ def _call(rule: CallRule) -> _Override:
         rule.timeout_s is None or rule.retry is not None,
         "it times each attempt: use 'attempt-timeout', or add 'retry: {attempts: 1}'",
     )
-    if timeouts := [each for each in (rule.timeout_s, rule.attempt_timeout_s) if each]:
+    if timeouts := [
+        timeout_s for timeout_s in (rule.timeout_s, rule.attempt_timeout_s) if timeout_s
+    ]:
         parameters["timeout"] = str(milliseconds(min(timeouts)))
     if (balance := rule.balance) is not None:
         require(balance.by in _BALANCERS, "it hashes arguments, not a 'key' of the request")

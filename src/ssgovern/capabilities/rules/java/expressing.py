@@ -54,11 +54,11 @@ def express_in_order[R: Rule, T](
     for rule in rules:
         found = express(rule, translate)
         if found.translation is not None:
-            for each in earlier:
-                if may_overlap(each.rule.match, rule.match) and (
-                    reason := conflict(each, rule, found.translation)
+            for expression in earlier:
+                if may_overlap(expression.rule.match, rule.match) and (
+                    reason := conflict(expression, rule, found.translation)
                 ):
-                    obstacle = f"it would also apply to calls of {each.rule.id}, {reason}"
+                    obstacle = f"it would also apply to calls of {expression.rule.id}, {reason}"
                     found = Expression(rule, None, obstacle)
                     break
         earlier.append(found)
@@ -67,7 +67,7 @@ def express_in_order[R: Rule, T](
 
 def conditions_of(match: Match) -> list[str]:
     """Return the fields that a match uses, as documents spell them."""
-    used = (each.name for each in fields(match) if getattr(match, each.name))
+    used = (field.name for field in fields(match) if getattr(match, field.name))
     return [name.strip("_").replace("_", "-") for name in used]
 
 

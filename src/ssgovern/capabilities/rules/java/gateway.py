@@ -65,41 +65,42 @@ def render(
     found = list(of_gateway(own))
     for service, rules in sorted(services.items()):
         found += [
-            each
-            for each in of_route(service, rules)
-            if each.translation and compile_match(_without_values(each.rule.match))(caller)
+            expression
+            for expression in of_route(service, rules)
+            if expression.translation
+            and compile_match(_without_values(expression.rule.match))(caller)
         ]
     listed = [
-        each.flow | {MARK: rule.id} if suffix == FLOWS else each.api_group
-        for rule, each, _ in found
-        if each
+        gateway_rule.flow | {MARK: rule.id} if suffix == FLOWS else gateway_rule.api_group
+        for rule, gateway_rule, _ in found
+        if gateway_rule
     ]
     return json.dumps([*filter(None, listed)], ensure_ascii=False).encode() if any(listed) else None
 
 
 def of_gateway(rules: RuleSet) -> Iterator[Expression[LimitRule | SwitchRule, GatewayRule]]:
     """Translate the limits of a service that is itself a gateway."""
-    return _expressed((each for each in rules.limits if each.at == "callee"), "")
+    return _expressed((limit for limit in rules.limits if limit.at == "callee"), "")
 
 
 def of_route(
     service: str, rules: RuleSet
 ) -> Iterator[Expression[LimitRule | SwitchRule, GatewayRule]]:
     """Translate the switches and limits that a gateway applies to its calls of a service."""
-    limits = (each for each in rules.limits if each.at != "callee")
+    limits = (limit for limit in rules.limits if limit.at != "callee")
     return _expressed([*rules.switches, *limits], service)
 
 
 def _expressed(
     rules: Iterable[LimitRule | SwitchRule], route: str
 ) -> Iterator[Expression[LimitRule | SwitchRule, GatewayRule]]:
-    return (express(each, lambda rule: _translate(rule, route)) for each in rules)
+    return (express(candidate, lambda rule: _translate(rule, route)) for candidate in rules)
 
 
 def _translate(rule: LimitRule | SwitchRule, route: str) -> GatewayRule:
     if not route:
         require_only(rule.match, "path", *_VALUES)
-        paths = [_path(each) for each in rule.match.path or ("*",)]
+        paths = [_path(pattern) for pattern in rule.match.path or ("*",)]
         flow = {"resource": rule.id, "resourceMode": _API_GROUP, **_counting(rule)}
         return GatewayRule(flow, {"apiName": rule.id, "predicateItems": paths})
     require(
@@ -165,7 +166,7 @@ def _amount(rule: LimitRule) -> Fields:
 def _parameter(match: Match, by: tuple[str, ...]) -> Fields:
     """Sentinel reads one value of a request, may test it, and counts each value apart."""
     sources = (("header", match.headers), ("query", match.query), ("cookie", match.cookies))
-    tests = {f"{source}:{name}": patterns for source, each in sources for name, patterns in each}
+    tests = {f"{source}:{name}": patterns for source, named in sources for name, patterns in named}
     if not (keys := {*tests, *by}):
         return {}
     require(len(keys) == 1, "it reads only one value of a request, for 'match' and 'by' together")

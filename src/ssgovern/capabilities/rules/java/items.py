@@ -26,7 +26,7 @@ class JavaName(NamedTuple):
     def parse(cls, group: str, name: str) -> JavaName | None:
         """Return the parts of a name, or None if neither library reads rules from it."""
         suffixes = {sentinel.GROUP: _OF_SENTINEL, dubbo.GROUP: dubbo.SUFFIXES}.get(group, ())
-        suffix = next((each for each in suffixes if name.endswith(each)), "")
+        suffix = next((ending for ending in suffixes if name.endswith(ending)), "")
         found = cls(name.removesuffix(suffix), suffix)
         if not (suffix and found.subject):
             return None
@@ -63,8 +63,8 @@ class RuleBook:
         self._wide = RuleSet.of(wide, now_s)
         self._own = {name: RuleSet.of([*own, *wide], now_s) for name, own in by_service.items()}
         self._callees: list[sentinel.Callee] | None = None
-        ends = (each.ends_s for each in (self._wide, *self._own.values()))
-        self.ends_s = min((each for each in ends if each is not None), default=None)
+        ends = (rule_set.ends_s for rule_set in (self._wide, *self._own.values()))
+        self.ends_s = min((end for end in ends if end is not None), default=None)
         """The Unix time at which the next rule ends. This object must then be rebuilt."""
 
     def needs_providers(self, name: JavaName, application: str) -> bool:
@@ -88,5 +88,5 @@ class RuleBook:
         if name.suffix in gateway.SUFFIXES:
             return gateway.render(name.suffix, application, rules, self._own)
         if self._callees is None:
-            self._callees = [sentinel.Callee(*each) for each in sorted(self._own.items())]
+            self._callees = [sentinel.Callee(*entry) for entry in sorted(self._own.items())]
         return sentinel.render(application, sentinel.SUFFIXES[name.suffix], rules, self._callees)

@@ -83,7 +83,9 @@ class NamespaceRules:
         by_name: dict[str, list[str]] = {}
         for name, group in sorted(listed):
             by_name.setdefault(name, []).append(group)
-        has_moved = any(by_name.get(each) != self._groups.get(each) for each in self._asked)
+        has_moved = any(
+            by_name.get(service) != self._groups.get(service) for service in self._asked
+        )
         self._groups = by_name
         if has_moved or before != after or (groups and services != self._services):
             self.rule_groups, self.provider_groups = after
@@ -118,15 +120,15 @@ class NamespaceRules:
         if self._combined is None or self._combined[0] != (books, providing):
             groups = self._groups_of_services(providing)
             own = [
-                each
+                document
                 for group, book in books.items()
-                for each in book.documents
-                if group != DEFAULT_GROUP and group in groups.get(each.service, ())
+                for document in book.documents
+                if group != DEFAULT_GROUP and group in groups.get(document.service, ())
             ]
-            self._homes = {each.service: groups[each.service] for each in own}
+            self._homes = {document.service: groups[document.service] for document in own}
             shared = (
-                _after(each, own) if each.service in self._homes else each
-                for each in books[DEFAULT_GROUP].documents
+                _after(document, own) if document.service in self._homes else document
+                for document in books[DEFAULT_GROUP].documents
             )
             self._combined = (books, providing), RuleBook([*own, *shared], now_s)
         return self._combined[1]
@@ -139,7 +141,9 @@ class NamespaceRules:
         for service, group, host in providing:
             hosts, is_dubbo_only = registered[service].get(group, (frozenset(), True))
             registered[service][group] = GroupPresence(hosts | {host}, is_dubbo_only)
-        groups = {name: {*each} for name, each in registered.items() if is_one_service(each)}
+        groups = {
+            name: {*by_group} for name, by_group in registered.items() if is_one_service(by_group)
+        }
         for service, homes in self._homes.items():
             # A service keeps its rules between its last instance and the next one, also while only
             # one of its two registrations exists.
@@ -159,7 +163,7 @@ def _after(document: RuleDocument, own: Iterable[RuleDocument]) -> RuleDocument:
 
     Rules that share an id get another one, because a gateway's Sentinel counts by id.
     """
-    taken = {rule.id for each in own if each.title == document.title for rule in each.rules}
+    taken = {rule.id for other in own if other.title == document.title for rule in other.rules}
     title = f"{document.title}@{DEFAULT_GROUP}"
     rules = (replace(e, document=title) if e.id in taken else e for e in document.rules)
     return replace(document, part=f"~{document.part}", rules=tuple(rules))

@@ -37,7 +37,7 @@ class Provider(NamedTuple):
 
     def label(self, name: str) -> str | None:
         """Return a label's value, which is empty if it has none; None if that is in doubt."""
-        values = {each.get(name, "") for each in self.possible}
+        values = {labels.get(name, "") for labels in self.possible}
         return values.pop() if len(values) == 1 else None
 
 
@@ -57,25 +57,30 @@ def providers_among(
 
     `of_interface` has its registrations for one interface, which may be the only ones.
     """
-    listed, rest = list(instances), {each.address: each for each in of_interface}
+    listed, rest = list(instances), {member.address: member for member in of_interface}
     own: list[tuple[Provider, Mapping[str, str]]] = []
-    for each in (each for each in listed if is_of_dubbo(each.metadata)):
+    for instance in (member for member in listed if is_of_dubbo(member.metadata)):
         addresses = tuple(
-            instance_id(each.host, port) for port in dubbo_ports(each.port, each.metadata)
+            instance_id(instance.host, port)
+            for port in dubbo_ports(instance.port, instance.metadata)
         )
         twins = [rest.pop(address) for address in addresses if address in rest]
-        visible = (_visible(twins[0]) if twins else {}) | _visible(each)
-        own.append((Provider(each, addresses, visible), _stated(each, version_of(each))))
-    for each in rest.values():
-        stated = _stated(each, each.metadata.get(VERSION, ""))
-        own.append((Provider(each, (each.address,), _visible(each)), stated))
+        visible = (_visible(twins[0]) if twins else {}) | _visible(instance)
+        own.append(
+            (Provider(instance, addresses, visible), _stated(instance, version_of(instance)))
+        )
+    for instance in rest.values():
+        stated = _stated(instance, instance.metadata.get(VERSION, ""))
+        own.append((Provider(instance, (instance.address,), _visible(instance)), stated))
     if not own:
         return []
     web = [_stated(e, version_of(e)) for e in listed if not is_of_dubbo(e.metadata)]
     owners = _owners([stated for _, stated in own], web)
     return [
-        each._replace(possible=[{**each.visible, **owner, **stated} for owner in found or [{}]])
-        for (each, stated), found in zip(own, owners, strict=True)
+        provider._replace(
+            possible=[{**provider.visible, **owner, **stated} for owner in found or [{}]]
+        )
+        for (provider, stated), found in zip(own, owners, strict=True)
     ]
 
 
@@ -86,11 +91,11 @@ def select(labels: Labels, providers: Sequence[Provider], *, is_lane: bool = Fal
     others. It is not in a lane, because ordinary calls fail if every provider is in one.
     """
     accepts = compile_labels(labels)
-    verdicts = [(each, {*map(accepts, each.possible)}) for each in providers]
+    verdicts = [(provider, {*map(accepts, provider.possible)}) for provider in providers]
     is_member = all if is_lane else any
     return Selected(
-        [each for each, verdict in verdicts if is_member(verdict)],
-        [each for each, verdict in verdicts if len(verdict) > 1],
+        [provider for provider, verdict in verdicts if is_member(verdict)],
+        [provider for provider, verdict in verdicts if len(verdict) > 1],
         any(is_member(v) != _dubbo_accepts(labels, accepts, e.visible) for e, v in verdicts),
     )
 
@@ -119,20 +124,20 @@ def _owners(
 ) -> list[Sequence[Mapping[str, str]]]:
     """Return for each provider the HTTP ports that may belong to its process."""
     near: defaultdict[str, list[Mapping[str, str]]] = defaultdict(list)
-    for each in web:
-        near[folded(each["host"])].append(each)
+    for labels in web:
+        near[folded(labels["host"])].append(labels)
     owners: list[Sequence[Mapping[str, str]]] = [()] * len(providers)
     on_host: defaultdict[str, list[int]] = defaultdict(list)
-    for index, each in enumerate(providers):
-        on_host[folded(each["host"])].append(index)
+    for index, provider in enumerate(providers):
+        on_host[folded(provider["host"])].append(index)
     for host, indexes in on_host.items():
         for index, kinds in _eliminate(providers, indexes, near[host]):
-            owners[index] = [each for each in near[host] if _kind(each) in kinds]
+            owners[index] = [labels for labels in near[host] if _kind(labels) in kinds]
     # On a machine with several addresses, Dubbo may choose another one than Spring Cloud.
-    far = [each for host, ports in near.items() if host not in on_host for each in ports]
+    far = [provider for host, ports in near.items() if host not in on_host for provider in ports]
     unpaired = [index for index, found in enumerate(owners) if not found]
     for index, kinds in _eliminate(providers, unpaired, far):
-        owners[index] = [_present(dict(zip(_PAIRED_BY, each, strict=True))) for each in kinds]
+        owners[index] = [_present(dict(zip(_PAIRED_BY, kind, strict=True))) for kind in kinds]
     return owners
 
 

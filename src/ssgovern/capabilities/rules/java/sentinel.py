@@ -121,7 +121,7 @@ def render(
     caller = PlainRequest(caller=application)
     for callee in callees:
         found += callee.rules_for(caller)
-    listed = [each.fields for each in found if each is not None and each.type == type_]
+    listed = [rule.fields for rule in found if rule is not None and rule.type == type_]
     return json.dumps(listed, ensure_ascii=False).encode() if listed else None
 
 
@@ -136,7 +136,7 @@ def expressions(rules: RuleSet) -> list[Expression[Any, SentinelRule]]:
 
 def special_resources(documents: Iterable[RuleDocument]) -> Iterator[str]:
     """Name the limits that Sentinel receives under a resource that a program may not have."""
-    for rule in (each for document in documents for each in document.rules):
+    for rule in (candidate for document in documents for candidate in document.rules):
         if not (isinstance(rule, LimitRule) and rule.at == "callee"):
             continue
         if (found := express(rule, _at_callee).translation) is None:
@@ -182,7 +182,10 @@ def _for_callers(service: str, rules: RuleSet) -> Iterator[Expression[Rule, Sent
         require(rule.answer is None, "it raises an exception and cannot give an 'answer'")
         return SentinelRule("flow", {"resource": resource, "grade": _PER_SECOND, "count": 0})
 
-    listed: list[Rule] = [*rules.switches, *(each for each in rules.limits if each.at == "caller")]
+    listed: list[Rule] = [
+        *rules.switches,
+        *(limit for limit in rules.limits if limit.at == "caller"),
+    ]
     return (express(rule, translate) for rule in listed)
 
 

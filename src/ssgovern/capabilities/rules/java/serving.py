@@ -189,7 +189,9 @@ class JavaItems:
         mapped = {name: version.content or b"" for name, version in mappings.present(bool)}
         wanted: dict[JavaName, str] = {}
         for service, named in providers.items():
-            wanted.update((JavaName(each, dubbo.TAGS), each) for each in sorted(named) if each)
+            wanted.update(
+                (JavaName(app_name, dubbo.TAGS), app_name) for app_name in sorted(named) if app_name
+            )
             subject = dubbo.subject_of(service)
             names = (
                 dubbo.mapped_applications(mapped.get(dubbo.sources_of(subject)[0], b"")) or named
@@ -212,7 +214,9 @@ class JavaItems:
             return book.content(name, application)
         namespace = await self._namespace(item)
         own = await self._instances(item, application, namespace.groups_of(application))
-        if not is_one_service({group: GroupPresence.of(each) for group, each in own.items()}):
+        if not is_one_service(
+            {group: GroupPresence.of(instances) for group, instances in own.items()}
+        ):
             # Only the default group's rules apply then, so no other group's labels may count.
             own = {
                 group: [e for e in listed if group == DEFAULT_GROUP or is_of_dubbo(e.metadata)]
@@ -291,8 +295,8 @@ class JavaItems:
     async def _refresh_groups(self) -> None:
         while await self._has_namespaces.wait():
             await asyncio.sleep(_GROUPS_CHECK_S)
-            for each in list(self._namespaces.values()):
-                await each.maybe_refresh()
+            for rules in list(self._namespaces.values()):
+                await rules.maybe_refresh()
             if not self._namespaces:
                 self._has_namespaces.clear()
 

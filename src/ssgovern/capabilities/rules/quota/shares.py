@@ -184,11 +184,11 @@ class ShareTable:
     def validate(self) -> None:
         """Assert the invariants."""
         for limit, totals in self._totals.items():
-            mine = [each for (name, _), each in self._leases.items() if name == limit]
+            mine = [lease for (name, _), lease in self._leases.items() if name == limit]
             assert totals.holders == len(mine) > 0, limit
-            assert totals.demand == sum(each.demand for each in mine), limit
-            assert totals.granted == sum(each.share for each in mine) <= WHOLE, limit
-            assert all(each.share >= 0 for each in mine), limit
+            assert totals.demand == sum(lease.demand for lease in mine), limit
+            assert totals.granted == sum(lease.share for lease in mine) <= WHOLE, limit
+            assert all(lease.share >= 0 for lease in mine), limit
         assert self._per_session == Counter(session for _, session in self._leases)
 
 

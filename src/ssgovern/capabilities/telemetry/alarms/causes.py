@@ -65,9 +65,9 @@ async def involved_callees(
     routes = await asker.ask(queries.BreakdownQuery(**scope, service=service, route=route))
     # Few requests are sampled, so the route's earlier ones count too.
     traced |= _around(asker, alarm, fired_ms, limits.ALARMS_CHANGES_MS)
-    for each in ranking.failing_routes(routes.groups):
-        tree = await asker.ask(queries.CallTreeQuery(**traced, route=each.name))
-        callees |= ranking.callees_of(each, tree)
+    for calls in ranking.failing_routes(routes.groups):
+        tree = await asker.ask(queries.CallTreeQuery(**traced, route=calls.name))
+        callees |= ranking.callees_of(calls, tree)
     return callees
 
 
@@ -85,7 +85,10 @@ async def origin_of_errors(asker: Asker, alarm: AlarmFacts, fired_ms: int) -> di
         groups = (await asker.ask(queries.BreakdownQuery(**scope, by=by))).groups
         worst = max(groups, key=lambda group: group.errors, default=None)
         if worst is not None and worst.name and len(groups) > 1 and by != alarm.on:
-            errors, calls = sum(each.errors for each in groups), sum(each.calls for each in groups)
+            errors, calls = (
+                sum(named_calls.errors for named_calls in groups),
+                sum(named_calls.calls for named_calls in groups),
+            )
             # A group with nearly all calls has nearly all errors too, whatever their cause.
             if worst.errors > _NEARLY_ALL * errors and worst.calls < _NEARLY_ALL * calls:
                 origin[by] = worst.name
@@ -103,7 +106,7 @@ async def exceptions_behind(
         for name in reversed(ranking.failure_chain(await asker.ask(query), alarm.service)):
             callee = AlarmFacts(namespace=alarm.namespace, service=name, name=alarm.name)
             of_callee = of_callee or await _commonest(asker, callee, fired_ms)
-    return [each for each in (of_callee, own) if each]
+    return [exception for exception in (of_callee, own) if exception]
 
 
 async def _commonest(asker: Asker, alarm: AlarmFacts, fired_ms: int) -> CommonException | None:
@@ -116,21 +119,21 @@ async def _commonest(asker: Asker, alarm: AlarmFacts, fired_ms: int) -> CommonEx
         name = logged[0].type
         search = str(SearchTerm("exception.type", name[:150]))
         latest = await asker.ask(queries.LogsQuery(**scope, level="error", text=search, limit=1))
-        message = "".join(each.attributes.get("exception.message", "") for each in latest.logs)
+        message = "".join(log.attributes.get("exception.message", "") for log in latest.logs)
         link = {"service": alarm.service, "q": search, "range": "15m", "until": times["until"]}
         return CommonException(alarm.service, name, message, logged[0].lines, "/logs", link)
     route = alarm.subject if alarm.on == "route" else ""
     failed = queries.TracesQuery(**scope, route=route, failed=True, limit=_TRACES_MAX)
     thrown: list[CommonException] = []
-    for each in (await asker.ask(failed)).traces:
-        trace = await asker.ask(queries.TraceQuery(**times, trace_id=each.trace_id))
+    for summary in (await asker.ask(failed)).traces:
+        trace = await asker.ask(queries.TraceQuery(**times, trace_id=summary.trace_id))
         for span in (e for e in trace.spans if e.failed and e.service == alarm.service):
             fields = {key: text for e in span.events for key, text in e.attributes.items()}
             name = fields.get("exception.type") or span.attributes.get("error.type", "")
             # Without an exception, OpenTelemetry names the status.
             if name and not name.isdigit():
                 message = fields.get("exception.message", span.message)
-                page = f"/traces/{each.trace_id}"
+                page = f"/traces/{summary.trace_id}"
                 thrown.append(CommonException(alarm.service, name, message, 0, page, {}))
-    counts = Counter(each.type for each in thrown)
-    return max(thrown, key=lambda each: counts[each.type], default=None)
+    counts = Counter(exception.type for exception in thrown)
+    return max(thrown, key=lambda exception: counts[exception.type], default=None)

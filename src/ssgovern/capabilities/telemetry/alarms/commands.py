@@ -77,19 +77,21 @@ async def list_(target: Target, /, service: str) -> None:
         print_json(answer)
         return
     rows: list[list[str | Cell]] = []
-    listed = [each for each in answer["alarms"] if each["is_open"] or each["phase"] != "no-data"]
-    for each in listed if service else listed[:_ROWS_MAX]:
-        facts, state = AlarmFacts.model_validate(each), each["phase"]
-        state += ", was firing" * (state == "no-data" and each["is_open"])
-        state += ", silenced" * each["silenced"]
-        cells = facts.name, place_text(facts), facts.level, _time(each["since_ms"])
-        rows.append([Cell(state, _TONES.get(each["phase"], "dim")), *cells, reading_text(facts)])
+    listed = [
+        alarm for alarm in answer["alarms"] if alarm["is_open"] or alarm["phase"] != "no-data"
+    ]
+    for alarm in listed if service else listed[:_ROWS_MAX]:
+        facts, state = AlarmFacts.model_validate(alarm), alarm["phase"]
+        state += ", was firing" * (state == "no-data" and alarm["is_open"])
+        state += ", silenced" * alarm["silenced"]
+        cells = facts.name, place_text(facts), facts.level, _time(alarm["since_ms"])
+        rows.append([Cell(state, _TONES.get(alarm["phase"], "dim")), *cells, reading_text(facts)])
     if rows:
         print_table(("STATE", "ALARM", "WHERE", "LEVEL", "SINCE", "READING"), rows)
     if more := len(listed) - len(rows) + answer.get("left_out", 0):
         _note(f"and {more} less urgent alarms: use --service or --json")
     if rules := answer["rules"]:
-        fine = sum(each["ok"] for each in rules)
+        fine = sum(alarm_rule["ok"] for alarm_rule in rules)
         idle = f", {count} without data" if (count := len(answer["alarms"]) - len(listed)) else ""
         _note(f"{counted(len(rules), 'rule')}; {counted(fine, 'alarm')} ok{idle}")
     else:
@@ -97,13 +99,13 @@ async def list_(target: Target, /, service: str) -> None:
             "no alarm rule is evaluated in this namespace: publish one, and run a collector. "
             "A new rule takes a few seconds to appear"
         )
-    for each in answer["silences"]:
-        why = "".join(f", {text}" for text in (each["author"], each["comment"]) if text)
-        what = f"{each['service']} {each['name']}"
-        _note(f"silence {each['id']}: {what} until {_time(each['until_ms'])}{why}")
+    for entry in answer["silences"]:
+        why = "".join(f", {text}" for text in (entry["author"], entry["comment"]) if text)
+        what = f"{entry['service']} {entry['name']}"
+        _note(f"silence {entry['id']}: {what} until {_time(entry['until_ms'])}{why}")
     alike: dict[str, list[str]] = {}
-    for each in (each for each in rules if each["problem"]):
-        alike.setdefault(each["problem"], []).append(f"{each['service']} {each['name']}")
+    for rule in (alarm_rule for alarm_rule in rules if alarm_rule["problem"]):
+        alike.setdefault(rule["problem"], []).append(f"{rule['service']} {rule['name']}")
     of_rules = [f"{named(names)}: {problem}" for problem, names in alike.items()]
     for problem in (*answer["problems"], *of_rules):
         _note(f"problem: {problem}")
@@ -125,8 +127,8 @@ async def history(target: Target, /, service: str, limit: int) -> None:
     rows: list[list[str | Cell]] = []
     for event in map(AlarmEvent.model_validate, answer["events"]):
         messages = "; ".join(
-            f"{each.receiver} {each.status}{each.error and f' ({each.error})'}"
-            for each in event.messages
+            f"{message.receiver} {message.status}{message.error and f' ({message.error})'}"
+            for message in event.messages
         )
         change = Cell(
             "reminder" if event.is_reminder else event.change, _TONES.get(event.change, "dim")

@@ -24,7 +24,9 @@ def doubt_about(
     the version is given, a rule with `on: version` must have a reading of that version.
     """
     rules = {
-        (each.service, each.name): each for each in ledger.rules if each.namespace == namespace
+        (watched_rule.service, watched_rule.name): watched_rule
+        for watched_rule in ledger.rules
+        if watched_rule.namespace == namespace
     }
     is_partial = ledger.is_late or namespace in ledger.unlisted
     for service, name, version in meanings:
@@ -38,9 +40,9 @@ def doubt_about(
         is_unread = (
             phases.get("") == "no-data" or bool(rule.problem and not rule.ok) or rule.has_gap
         )
-        for each in ledger.fine_versions if version else ():
-            if each.rule == (namespace, rule.service, name):
-                is_unread |= (service, version) not in each.versions
+        for versions in ledger.fine_versions if version else ():
+            if versions.rule == (namespace, rule.service, name):
+                is_unread |= (service, version) not in versions.versions
         return "unread" if is_unread or is_partial else None
     # A full list leaves out the rules that have no problem.
     is_full = len(ledger.rules) >= limits.ALARMS_RULES_LISTED_MAX

@@ -63,7 +63,7 @@ async def notices(
         # A notice may be posted long after its time, if the first attempts to post it failed.
         since_ms = service.runtime.wall_ms() - limits.ALARMS_NOTICE_MS
         posted = (await read_record(registry, NOTICES, StoredNotices)).notices
-        found = [each for each in posted if each.time_ms >= since_ms]
+        found = [notice for notice in posted if notice.time_ms >= since_ms]
         if {"publishes", "approvals"} & set(wanted.kinds):
             found += await _of_all_nodes(cluster_client, wanted)
     found = sorted((e for e in found if e.kind in wanted.kinds), key=lambda e: e.time_ms)
@@ -87,13 +87,13 @@ async def _of_all_nodes(cluster_client: ClusterClient, wanted: bodies.NoticesAsk
     answers, errors = split_errors(await ask_nodes(by_node, ask))
     for error in errors.values():
         raise error
-    return [each for answer in answers.values() for each in answer.notices]
+    return [notice for answer in answers.values() for notice in answer.notices]
 
 
 async def _of_shards(registry: RegistryService, wanted: bodies.NoticesAsk) -> list[Notice]:
     check_holds(registry.placement, mask_of(wanted.shards))
     held = (registry.state_at(shard).parts.get(CONFIG) for shard in wanted.shards)
-    parts = [each for each in held if isinstance(each, Items)]
+    parts = [part for part in held if isinstance(part, Items)]
     found = list(_proposals(parts, wanted.since_ms))
     changed = {
         item.key.namespace
@@ -126,8 +126,8 @@ def _publish(change: SystemChange) -> Notice:
 
 
 def _proposals(parts: Iterable[Items], since_ms: int) -> Iterator[Notice]:
-    for each in (e.published for part in parts for _, some in part.proposals for e in some):
-        key, version = key_from_wire(each.item), each.version
+    for publication in (e.published for part in parts for _, some in part.proposals for e in some):
+        key, version = key_from_wire(publication.item), publication.version
         if version.published_at_ms >= since_ms:
             document = DocumentName.from_item(key.service)
             what = key.service if document is None else document.title
@@ -172,7 +172,7 @@ async def changes_before(
     fired_ms = alarm.fired_ms if alarm else wanted.at_ms
     try:
         async with asyncio.timeout(_EVIDENCE_WAIT_MS / 1000):
-            if any(wanted.service not in ranking.services_of(each) for each in suspects):
+            if any(wanted.service not in ranking.services_of(suspect) for suspect in suspects):
                 scope = query.model_dump(include={"namespace", "since", "until"})
                 graph = await asker.ask(ranking.graph_query(scope, wanted.service))
                 cleared = set() if graph.missing else ranking.bystanders(graph, wanted.service)
@@ -185,10 +185,12 @@ async def changes_before(
     except (TimeoutError, SsGovernError) as error:
         _logger.info("an alarm's message about %s lacks evidence: %r", wanted.service, error)
     likely = ranking.likeliest(suspects, {wanted.service, *involved}, fired_ms)
-    others = [each for each in suspects if each not in likely and each.service not in cleared]
+    others = [
+        suspect for suspect in suspects if suspect not in likely and suspect.service not in cleared
+    ]
     return bodies.ChangeList(
         changes=list(map(_recent, [*likely, *others][: limits.ALARMS_CHANGES_MAX])),
-        exceptions={each.service: each.type[:_COMMENT_CHARS_MAX] for each in thrown},
+        exceptions={exception.service: exception.type[:_COMMENT_CHARS_MAX] for exception in thrown},
         origin=origin,
         is_incomplete=bool(found.missing),
     )

@@ -255,17 +255,17 @@ class AlarmLedger(AlarmRecord):
             is_idle = is_closed and alarm.progress.phase == "no-data"
             return is_idle, LEVELS.index(alarm.level), is_closed
 
-        alarms = [each for each in self.alarms if each.progress.phase != "ok"]
+        alarms = [alarm for alarm in self.alarms if alarm.progress.phase != "ok"]
         if len(alarms) > most:
-            alarms = in_turns(alarms, lambda each: (each.namespace, each.service, rank(each)))
-            alarms = in_turns(alarms, lambda each: (each.namespace, rank(each)))
+            alarms = in_turns(alarms, lambda alarm: (alarm.namespace, alarm.service, rank(alarm)))
+            alarms = in_turns(alarms, lambda alarm: (alarm.namespace, rank(alarm)))
         alarms.sort(key=rank)
         # A route or instance without data is no news.
         unlisted = Counter(e.namespace for e in alarms[most:] if not (rank(e)[0] and e.subject))
-        needed = {each.episode for each in alarms[:most]}
+        needed = {alarm.episode for alarm in alarms[:most]}
         needed |= {e.id for e in self.events if any(m.status == "sending" for m in e.messages)}
-        needed |= {each.id for each in self.events[::-1][:most]}
-        events = [each for each in self.events if each.id in needed]
+        needed |= {event.id for event in self.events[::-1][:most]}
+        events = [event for event in self.events if event.id in needed]
         fields = {"alarms": alarms[:most], "events": events, "unlisted": dict(unlisted)}
         return self.model_copy(update=fields)
 

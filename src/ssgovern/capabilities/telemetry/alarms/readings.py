@@ -168,7 +168,7 @@ def selects(when: AlarmCondition, subject: str) -> bool:
     """Whether a condition's `only` selects a subject. A route may be named without its method."""
     if not when.only:
         return True
-    if when.on == "route" and not any(" " in each for each in when.only):
+    if when.on == "route" and not any(" " in pattern for pattern in when.only):
         subject = re.sub("^[A-Z]+ ", "", subject)
     return _test_of(when.only)(subject)
 
@@ -203,20 +203,20 @@ def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmRea
         found = _of_calls(when, interval)
     else:
         found = (_of_machines if is_of_machines(when) else _of_processes)(when, interval, quantity)
-    return {subject: each for subject, each in found.items() if selects(when, subject[1])}
+    return {subject: reading for subject, reading in found.items() if selects(when, subject[1])}
 
 
 def _of_error_logs(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
     def a_minute(window_s: int) -> dict[Subject, float]:
         lines: dict[Subject, float] = defaultdict(float)
-        for each in interval.error_logs[window_s]:
-            part = {"version": each.version, "instance": each.instance}.get(when.on)
-            if part != "" and _is_in_lane(when, interval, each.service, each.instance):
-                lines[each.service, part or ""] += each.times * 60 / window_s
+        for count in interval.error_logs[window_s]:
+            part = {"version": count.version, "instance": count.instance}.get(when.on)
+            if part != "" and _is_in_lane(when, interval, count.service, count.instance):
+                lines[count.service, part or ""] += count.times * 60 / window_s
         return lines
 
     newest, lines = a_minute(STEP_S), a_minute(windows_s(when)[0])
-    return {each: AlarmReading(value, newest[each]) for each, value in lines.items()}
+    return {key: AlarmReading(value, newest[key]) for key, value in lines.items()}
 
 
 def _of_calls(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
@@ -225,7 +225,7 @@ def _of_calls(when: AlarmCondition, interval: IntervalData) -> dict[Subject, Ala
     values: dict[Subject, float] = {}
     for window_s in reversed(windows_s(when)):
         values |= _over(when, interval, window_s, max(when.of_at_least, 1))
-    return {each: AlarmReading(value, newest.get(each, idle)) for each, value in values.items()}
+    return {key: AlarmReading(value, newest.get(key, idle)) for key, value in values.items()}
 
 
 def _over(
@@ -244,7 +244,7 @@ def _over(
     measured = sides_of.get((when.on, when.lane, window_s), {})
     if when.on == "instance":
         measured = {
-            key: each for key, each in measured.items() if _is_in_lane(when, interval, *key)
+            key: figures for key, figures in measured.items() if _is_in_lane(when, interval, *key)
         }
     if when.metric == "refused-ratio":
         ratios = refused_ratios(
@@ -256,8 +256,8 @@ def _over(
         return {(service, ""): ratio for service, ratio in ratios.items()}
     values: dict[Subject, float] = {}
     for subject, sides in measured.items():
-        calls = max(each.calls for each in sides)
-        enough = [each for each in sides if each.calls >= calls_min]
+        calls = max(figures.calls for figures in sides)
+        enough = [figures for figures in sides if figures.calls >= calls_min]
         if when.metric == "rate":
             values[subject] = calls / window_s
         elif when.metric == "open-breakers":
@@ -268,7 +268,7 @@ def _over(
             # Use the higher of the callers' and the callee's error ratio, because each view is
             # incomplete: only callers see refused connections, and only the callee sees the calls
             # of all callers.
-            values[subject] = max(each.errors / each.calls for each in enough)
+            values[subject] = max(figures.errors / figures.calls for figures in enough)
         else:
             values[subject] = getattr(enough[0], f"{when.metric}_ms") / 1000
     return values
@@ -295,8 +295,8 @@ def _combined(
         if len(some) == 1:
             found[subject] = AlarmReading(some[0].value, some[0].newest, 1)
             continue
-        fresh = [each.newest for each in some if each.newest is not None]
-        value = combine([each.value for each in some])
+        fresh = [alarm_reading.newest for alarm_reading in some if alarm_reading.newest is not None]
+        value = combine([alarm_reading.value for alarm_reading in some])
         found[subject] = AlarmReading(value, combine(fresh) if fresh else None, len(some))
     return found
 
@@ -313,14 +313,19 @@ def _of_processes(
     )
     instances = _combined(processes, combine)
     if when.on == "instance":
-        return {subject: each._replace(instances=0) for subject, each in instances.items()}
-    return _combined((((name, ""), each) for (name, _), each in instances.items()), combine)
+        return {
+            subject: alarm_reading._replace(instances=0)
+            for subject, alarm_reading in instances.items()
+        }
+    return _combined(
+        (((name, ""), alarm_reading) for (name, _), alarm_reading in instances.items()), combine
+    )
 
 
 def _of_machines(
     when: AlarmCondition, interval: IntervalData, quantity: Quantity
 ) -> dict[Subject, AlarmReading]:
-    sampled = {name: _sampled(quantity, each) for name, each in interval.machines.items()}
+    sampled = {name: _sampled(quantity, sender) for name, sender in interval.machines.items()}
     placed = [
         ((service, machine), reading)
         for machine, reading in sampled.items()
@@ -329,7 +334,7 @@ def _of_machines(
     ]
     if when.on == "machine":
         return dict(placed)
-    return _combined((((name, ""), each) for (name, _), each in placed if name != EVERY), max)
+    return _combined((((name, ""), reading) for (name, _), reading in placed if name != EVERY), max)
 
 
 def _watched_on(when: AlarmCondition, interval: IntervalData, machine: str) -> list[str]:

@@ -24,17 +24,17 @@ def refused_ratios(
     which include those of routes and lanes.
     """
     by_sdk, refused, unsent, sent, received = (Counter[str]() for _ in range(5))
-    for each in counts:
-        service, total = each.service, each.total
-        if each.source == "sdk":
+    for rule_counts in counts:
+        service, total = rule_counts.service, rule_counts.total
+        if rule_counts.source == "sdk":
             by_sdk[service] += total.refused
             continue
-        if each.resource != INBOUND:
+        if rule_counts.resource != INBOUND:
             refused[service] += total.refused
-        if each.at == "caller":
+        if rule_counts.at == "caller":
             # Unlike the SDK, a proxy or Sentinel does not report a call that never left it.
             unsent[service] += total.refused
-            if each.resource and not _WHOLE_HOST.fullmatch(each.resource):
+            if rule_counts.resource and not _WHOLE_HOST.fullmatch(rule_counts.resource):
                 sent[service] += total.passed
         else:
             # One call may enter several resources or rules, so these are not added up.

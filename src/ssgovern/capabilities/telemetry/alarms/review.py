@@ -42,7 +42,7 @@ async def review(
     if not alarms:
         return
     collectors = await find_collectors(context.registry.capability("telemetry"))
-    if any(each.is_available for each in collectors):
+    if any(collector.is_available for collector in collectors):
         sent = _SentFigures(context)
         for item, service, rule in alarms:
             if lack := await sent.lack("" if service == EVERY_SERVICE else service, rule.when):
@@ -59,7 +59,7 @@ class _SentFigures:
     async def lack(self, service: str, when: AlarmCondition) -> str:
         """Return the rest of the warning, or nothing. An empty `service` stands for all."""
         quantity, whose = readings.quantity_of(when), service or "any service"
-        names = dict.fromkeys(each.names[0] for each in quantity.sources) if quantity else ()
+        names = dict.fromkeys(source.names[0] for source in quantity.sources) if quantity else ()
         if readings.is_of_machines(when):
             return await self._of_machines(service, when, [*names])
         if names:
@@ -88,9 +88,15 @@ class _SentFigures:
         known, sampled = set[str](), set[str]()
         for name in names:
             found = await self._ask(queries.MachinesQuery, service=service, name=name, top=2_000)
-            watched = [each for each in found.machines if readings.selects(when, each.machine)]
-            known.update(each.machine for each in watched)
-            sampled.update(each.machine for each in watched if each.samples)
+            watched = [
+                sampled_machine
+                for sampled_machine in found.machines
+                if readings.selects(when, sampled_machine.machine)
+            ]
+            known.update(sampled_machine.machine for sampled_machine in watched)
+            sampled.update(
+                sampled_machine.machine for sampled_machine in watched if sampled_machine.samples
+            )
         if not sampled:
             machine = f"machine of {service}" if service else "machine"
             return f"now: no {machine} sends the figure {when.metric}. {_HOST_METRICS}"

@@ -90,33 +90,35 @@ class AlarmOperations:
             else [*ledger.problems]
         )
         problems += [
-            f"{each.rule_id}: {each.problem}"
-            for each in ledger.holds
-            if each.problem and is_shown(each.namespace, each.service)
+            f"{hold.rule_id}: {hold.problem}"
+            for hold in ledger.holds
+            if hold.problem and is_shown(hold.namespace, hold.service)
         ]
         if count := ledger.unlisted.get(query.namespace):
             problems.append(AlarmSentence.UNLISTED(count))
         sendables: list[Sendable] = [*ledger.events, *ledger.notices]
         latest = {
             message.receiver: message
-            for event in sorted(sendables, key=lambda each: each.time_ms)
+            for event in sorted(sendables, key=lambda sendable: sendable.time_ms)
             if is_shown(event.namespace, event.service or EVERY)
             and now_ms - event.time_ms < _FAILURES_MS
             for message in event.messages
             if message.attempts
         }
-        failures = {name: each.error for name, each in latest.items() if each.error}
+        failures = {name: message.error for name, message in latest.items() if message.error}
         receivers = ledger.receivers
         if self._reach is not None:
             # A receiver that gets the reader's own alarms is no secret from the reader.
             usable = {*self._usable(ledger, query.namespace), *latest}
-            receivers = [each for each in receivers if each in usable]
-            problems = [each for each in problems if not _is_of_other_receiver(each, receivers)]
+            receivers = [receiver for receiver in receivers if receiver in usable]
+            problems = [
+                problem for problem in problems if not _is_of_other_receiver(problem, receivers)
+            ]
         problems += [AlarmSentence.OF_RECEIVER(name, error) for name, error in failures.items()]
         return bodies.AlarmOverview(
             evaluator=evaluator,
             alarms=alarms,
-            rules=[each for each in ledger.rules if is_shown(each.namespace, each.service)],
+            rules=[rule for rule in ledger.rules if is_shown(rule.namespace, rule.service)],
             silences=silences,
             receivers=receivers,
             receivers_elsewhere=[e for e in receivers if not ledger.serves(e, query.namespace)],
@@ -126,8 +128,8 @@ class AlarmOperations:
 
     async def firing(self, namespace: str = "") -> list[bodies.ShownAlarm]:
         """Return the open alarms of a namespace, or of all for "", the most urgent first."""
-        found = [each for each in (await self._ledger()).alarms if each.progress.is_open]
-        names = {each.namespace for each in found if namespace in ("", each.namespace)}
+        found = [alarm for alarm in (await self._ledger()).alarms if alarm.progress.is_open]
+        names = {alarm.namespace for alarm in found if namespace in ("", alarm.namespace)}
         filters = {name: self._filter(bodies.AlarmsQuery(namespace=name)) for name in names}
         found = [e for e in found if e.namespace in names and filters[e.namespace](*e.key[:2])]
         return self._shown(found, await self._silences()) if found else []
@@ -144,13 +146,13 @@ class AlarmOperations:
         now_ms = self._service.runtime.wall_ms()
         shown = [
             bodies.ShownAlarm(
-                **each.model_dump(exclude={"progress", "episode", "announced_ms"}),
-                phase=each.progress.phase,
-                is_open=each.progress.is_open,
-                silenced=any(silence.covers(each, now_ms) for silence in silences),
+                **alarm.model_dump(exclude={"progress", "episode", "announced_ms"}),
+                phase=alarm.progress.phase,
+                is_open=alarm.progress.is_open,
+                silenced=any(silence.covers(alarm, now_ms) for silence in silences),
             )
-            for each in alarms
-            if each.progress.phase != "ok"
+            for alarm in alarms
+            if alarm.progress.phase != "ok"
         ]
         shown.sort(key=lambda e: (not e.is_open, _PHASES.index(e.phase), LEVELS.index(e.level)))
         return shown
@@ -158,10 +160,12 @@ class AlarmOperations:
     async def history(self, query: bodies.AlarmHistoryQuery) -> bodies.AlarmHistory:
         """Return the newest events, with the status of their messages."""
         is_shown, ledger = self._filter(query), await self._ledger()
-        events = [each for each in ledger.events[::-1] if is_shown(each.namespace, each.service)]
+        events = [
+            event for event in ledger.events[::-1] if is_shown(event.namespace, event.service)
+        ]
         # The changes name items and services that the caller may have no right to see.
         hidden: dict[str, object] = {"recent_changes": [], "exceptions": {}}
-        shown = [each.model_copy(update=hidden) for each in events[: query.limit]]
+        shown = [event.model_copy(update=hidden) for event in events[: query.limit]]
         return bodies.AlarmHistory(events=shown, more=len(events) > query.limit)
 
     def _filter(self, query: bodies.AlarmsQuery) -> Callable[[str, str], bool]:
@@ -208,7 +212,7 @@ class AlarmOperations:
         )
 
         def add(silences: list[AlarmSilence]) -> AlarmSilence:
-            own = [each for each in silences if each.namespace == added.namespace]
+            own = [silence for silence in silences if silence.namespace == added.namespace]
             for some, most in (
                 (own, limits.ALARMS_SILENCES_MAX),
                 (silences, limits.ALARMS_ALL_SILENCES_MAX),
@@ -227,7 +231,7 @@ class AlarmOperations:
         """Remove a silence and return it. Raises NotFoundError, PermissionDeniedError."""
 
         def remove(silences: list[AlarmSilence]) -> AlarmSilence:
-            found = next((each for each in silences if each.id == id_), None)
+            found = next((silence for silence in silences if silence.id == id_), None)
             if found is None:
                 raise NotFoundError(f"there is no silence {id_[:40]!r}: it may have ended")
             silences.remove(found)
@@ -242,7 +246,11 @@ class AlarmOperations:
         return self._unexpired(await read_record(registry, SILENCES, StoredSilences))
 
     def _unexpired(self, stored: StoredSilences) -> list[AlarmSilence]:
-        return [each for each in stored.silences if each.until_ms > self._service.runtime.wall_ms()]
+        return [
+            silence
+            for silence in stored.silences
+            if silence.until_ms > self._service.runtime.wall_ms()
+        ]
 
     async def _change_silences(
         self, change: Callable[[list[AlarmSilence]], AlarmSilence]
@@ -264,8 +272,12 @@ class AlarmOperations:
 
         def add(stored: StoredNotices) -> None:
             since_ms = self._service.runtime.wall_ms() - limits.ALARMS_NOTICE_MS
-            if all(each.id != notice.id for each in stored.notices):
-                recent = [each for each in stored.notices if each.time_ms > since_ms]
+            if all(stored_notice.id != notice.id for stored_notice in stored.notices):
+                recent = [
+                    stored_notice
+                    for stored_notice in stored.notices
+                    if stored_notice.time_ms > since_ms
+                ]
                 stored.notices = [*recent, notice][-limits.ALARMS_NOTICES_MAX :]
 
         registry = await self._cluster_client.registry(NOTICES.namespace)
@@ -284,7 +296,7 @@ class AlarmOperations:
             in_any_group = Reach(e._replace(group=DEFAULT_GROUP) for e in self._reach.patterns)
             if not visible_in(in_any_group, namespace):
                 return []
-        return [each for each in ledger.receivers if ledger.serves(each, namespace)]
+        return [receiver for receiver in ledger.receivers if ledger.serves(receiver, namespace)]
 
     async def change_receiver(self, actor: Actor, change: bodies.ReceiverChange) -> list[str]:
         """Store or remove a receiver at every collector; return why some have missed the change.
@@ -297,18 +309,18 @@ class AlarmOperations:
 
     async def _change_receiver(self, change: bodies.ReceiverChange) -> list[str]:
         found = await self._service.collectors(self._cluster_client)
-        running = [each for each in found if each.is_available]
+        running = [collector for collector in found if collector.is_available]
         if not running:
             raise UnavailableError("receivers are kept by collectors, and none is running")
         body, errors = change.model_dump_json().encode(), dict[str, SsGovernError]()
-        for each in running:
+        for collector in running:
             try:
-                await self._service.post(each, CHANGE_RECEIVER_PATH, body, _CHANGE_MS)
+                await self._service.post(collector, CHANGE_RECEIVER_PATH, body, _CHANGE_MS)
             except SsGovernError as error:
-                errors[each.id] = error
+                errors[collector.id] = error
         if len(errors) == len(running):
             raise errors[running[0].id]
-        down = [f"{each.id} is down" for each in found if not each.is_available]
+        down = [f"{collector.id} is down" for collector in found if not collector.is_available]
         return [*(f"{id_}: {error.message}" for id_, error in errors.items()), *down]
 
     async def test(self, actor: Actor, receiver: str) -> bodies.ReceiverTest:
@@ -332,7 +344,7 @@ class AlarmOperations:
             status = "failed" if outcome == "retry" else outcome
             sender = f"node {self._service.node_id}"
             return bodies.ReceiverTest(collector=sender, status=status, error=error)
-        collector = min(found, key=lambda each: each.id != evaluator)
+        collector = min(found, key=lambda address: address.id != evaluator)
         timeout_ms = 3_000 * limits.ALARMS_SEND_S
         answer = await self._service.post(
             collector, TEST_RECEIVER_PATH, receiver.encode(), timeout_ms

@@ -140,7 +140,7 @@ class AlarmSentence(Catalog):
 
 def word_text(english: str, language: Language) -> str:
     """Translate the name of a metric, a level, a change or a kind of subject."""
-    return next((each.of(language) for each in _WORDS if each.en == english), english)
+    return next((text.of(language) for text in _WORDS if text.en == english), english)
 
 
 def own_metric_text(name: str, stat: str) -> str:
@@ -192,7 +192,7 @@ def alarm_path(alarm: AlarmFacts, at_ms: int = 0) -> str:
     namespace = "" if alarm.namespace == DEFAULT_NAMESPACE else alarm.namespace
     given = {"ns": namespace, "service": alarm.service, "name": alarm.name}
     given |= {"subject": alarm.subject, "until": str(at_ms + _AFTER_MS) if at_ms else ""}
-    return f"{ALARM_PATH}?{urlencode({key: each for key, each in given.items() if each})}"
+    return f"{ALARM_PATH}?{urlencode({key: value for key, value in given.items() if value})}"
 
 
 def service_text(service: str, language: Language = "en") -> str:

@@ -108,6 +108,6 @@ def command_line(key: ServiceKey, verb: str, *arguments: str, options: Iterable[
         flags += ["-n", key.namespace]
     if key.group != DEFAULT_GROUP:
         flags += ["-g", key.group]
-    looks_like_flag = any(each.startswith("-") for each in arguments)
+    looks_like_flag = any(argument.startswith("-") for argument in arguments)
     words = [*flags, "--", *arguments] if looks_like_flag else [*arguments, *flags]
     return f"ss-govern {verb} {shlex.join(words)}"

@@ -46,29 +46,29 @@ async def changes(target: Target, /, **fields: object) -> None:
             repeatable=True,
         )
         answer = json.loads(response.answer_json)
-        authors = await shown_authors(registry, (each["author"] for each in answer["changes"]))
+        authors = await shown_authors(registry, (change["author"] for change in answer["changes"]))
     if target.json:
         print_json(answer)
         return
     rows = [
         [
-            f"{datetime.fromtimestamp(each['time_ms'] / 1000).astimezone():%Y-%m-%d %H:%M:%S}",
-            each["kind"],
-            each["service"] or ", ".join(each["readers"]),
+            f"{datetime.fromtimestamp(change['time_ms'] / 1000).astimezone():%Y-%m-%d %H:%M:%S}",
+            change["kind"],
+            change["service"] or ", ".join(change["readers"]),
             ", ".join(
                 filter(
                     None,
                     (
-                        each["text"],
-                        each.get("verdict_text"),
-                        authors[each["author"]],
-                        each["comment"],
+                        change["text"],
+                        change.get("verdict_text"),
+                        authors[change["author"]],
+                        change["comment"],
                     ),
                 )
             ),
-            each["undo_command"],
+            change["undo_command"],
         ]
-        for each in answer["changes"]
+        for change in answer["changes"]
     ]
     if rows:
         print_table(("TIME", "KIND", "SERVICE", "CHANGE", "WAY BACK"), rows)

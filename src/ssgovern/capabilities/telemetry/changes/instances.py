@@ -106,16 +106,18 @@ async def from_registry(
 
     async def look_up(key: ServiceKey) -> list[Instance]:
         instances = await registry.get(key.service, group=key.group)
-        sites.update({each.id: site for each in instances if (site := home_site(each.metadata))})
-        return [each for each in instances if each.id not in sites]
+        sites.update(
+            {instance.id: site for instance in instances if (site := home_site(instance.metadata))}
+        )
+        return [instance for instance in instances if instance.id not in sites]
 
     until_ms, is_cut = scope.until_ms, False
     for _ in range(node_limits.EVENTS_MAX // node_limits.EVENTS_PAGE_MAX):
         older, until_ms = await events(KINDS, max(scope.since_ms - AWAY_MS_MAX, 0), until_ms)
         story = dict.fromkeys(older) | story
         lives = InstanceLives(story)
-        starts = [each for each in reversed(lives.starts) if each.time_ms >= scope.since_ms]
-        for key in (each.key for each in starts if each.key and each.key not in seen):
+        starts = [event for event in reversed(lives.starts) if event.time_ms >= scope.since_ms]
+        for key in (event.key for event in starts if event.key and event.key not in seen):
             if is_cut := len(deployments) > limit or len(seen) >= limits.CHANGES_LOOK_UPS_MAX:
                 break
             if reach is None or reach.matches(key):
@@ -130,7 +132,7 @@ async def from_registry(
     actions, older_ms = await events(_ACTIONS, scope.since_ms, scope.until_ms)
     for key in dict.fromkeys(e.key for e in actions if e.key and e.instance_id.startswith("copy-")):
         await look_up(key)
-    found = [each for some in deployments.values() for each in some]
+    found = [change for some in deployments.values() for change in some]
     found += operators_actions(actions, sites)
     found += instance_turns(lives.turns, scope)
     return SystemChanges(changes=found, more=is_cut or bool(until_ms or older_ms), missing=missing)
@@ -145,14 +147,14 @@ def _add_starts(
     """Add a service's deployments. A Dubbo application gets one for all of its interfaces."""
     is_interface = key.service.startswith(DUBBO_PREFIXES) and not scope.services
     owners: dict[str, list[Instance]] = {}
-    for each in instances:
-        application = each.metadata.get("application") if is_interface else ""
-        owners.setdefault(application or key.service, []).append(each)
+    for instance in instances:
+        application = instance.metadata.get("application") if is_interface else ""
+        owners.setdefault(application or key.service, []).append(instance)
     for name, own in owners.items():
         if name == key.service:
             if found := [e for e in started_versions(key, own) if scope.covers(name, e.time_ms)]:
                 deployments[key] = found
-        elif scope.covers(name, started_ms := min(each.registered_at_ms for each in own)):
+        elif scope.covers(name, started_ms := min(instance.registered_at_ms for instance in own)):
             owner = key._replace(service=name)
             change = _deployment("start", owner, "", started_ms)
             deployments.setdefault(owner, [change.model_copy(update={"path": service_url(key)})])
@@ -160,13 +162,13 @@ def _add_starts(
 
 def started_versions(key: ServiceKey, instances: Sequence[Instance]) -> Iterator[SystemChange]:
     """Yield a deployment for each version, at the registration of its oldest instance."""
-    for version in sorted({each.version for each in instances}):
-        own = [each for each in instances if each.version == version]
-        started_ms = min(each.registered_at_ms for each in own)
+    for version in sorted({instance.version for instance in instances}):
+        own = [instance for instance in instances if instance.version == version]
+        started_ms = min(instance.registered_at_ms for instance in own)
         # Disabling a version is a way back only while an earlier version takes its calls.
         earlier = (e for e in instances if (e.registered_at_ms, e.version) < (started_ms, version))
-        can_leave = any(each.available for each in earlier)
-        command = _updates(key, [each.id for each in own], "--disable") if can_leave else ""
+        can_leave = any(instance.available for instance in earlier)
+        command = _updates(key, [instance.id for instance in own], "--disable") if can_leave else ""
         yield _deployment("start", key, version, started_ms, command)
 
 
@@ -191,7 +193,7 @@ def instance_turns(
     for (key, turn, _), runs in alike.items():
         kind, phrase = _TURNS[turn]
         for run in runs:
-            named = _listed([each.address for each in run])
+            named = _listed([member.address for member in run])
             yield _change_of(
                 run[0], key, kind, Text(f"{named} {phrase.en}", f"{named} {phrase.zh}")
             )
@@ -244,7 +246,7 @@ def operators_actions(
         if key is None or action is None:
             continue
         (first, *rest), (phrase, undo) = alike, action
-        ids = list(dict.fromkeys(each.instance_id for each in (first, *rest)))
+        ids = list(dict.fromkeys(event.instance_id for event in (first, *rest)))
         if undo:
             phrase = Text(f"{_listed(ids)} {phrase.en}", f"{_listed(ids)} {phrase.zh}")
         yield _change_of(first, key, "operator", phrase, _updates(key, ids, undo) if undo else "")
@@ -256,10 +258,10 @@ def _action(event: Event) -> tuple[Text, str] | None:
         return Text("disabled", "已下线"), "--enable"
     if event.kind is EventKind.IN_SERVICE:
         return Text("enabled", "已上线"), "--disable"
-    for each in event.changes:
-        if each.name == "weight":
-            step = f"{each.before} → {each.after}"
-            return Text(f"weight {step}", f"权重 {step}"), f"--weight={each.before}"
+    for change in event.changes:
+        if change.name == "weight":
+            step = f"{change.before} → {change.after}"
+            return Text(f"weight {step}", f"权重 {step}"), f"--weight={change.before}"
     return None
 
 
@@ -310,8 +312,10 @@ async def from_calls(
         some = [name for name, ms in last_ms.items() if unsearched_ms and ms >= unsearched_ms[-1]]
         _, earlier = await first_calls(scope.services or some, since_ms - length_ms, since_ms)
         new -= earlier.keys()
-    latest = sorted(first_ms, key=lambda each: (-first_ms[each], each not in new, each))
-    names = [each[0] for each in latest if each in new or counts[each[0]] > 1]
+    latest = sorted(
+        first_ms, key=lambda group_key: (-first_ms[group_key], group_key not in new, group_key)
+    )
+    names = [group_key[0] for group_key in latest if group_key in new or counts[group_key[0]] > 1]
     services = [name for name in dict.fromkeys(names) if scope.covers(name, scope.since_ms)]
     new_versions: dict[str, set[str]] = {}
     from_ms: dict[str, int] = {}
@@ -335,9 +339,9 @@ async def from_calls(
             steps = await _refined(name, steps_in, steps, step_ms)
         key = ServiceKey(scope.namespace, DEFAULT_GROUP, name)
         # Newest first, which decides the order of two moves in the same step.
-        found += [_moved(key, each, scope.until_ms) for each in moves(steps, own)][::-1]
+        found += [_moved(key, move, scope.until_ms) for move in moves(steps, own)][::-1]
     more = len(services) > searched
-    reasons = [f"data of {each.id} is missing: {each.reason}" for each in missing]
+    reasons = [f"data of {collector.id} is missing: {collector.reason}" for collector in missing]
     return SystemChanges(changes=found, more=more, missing=reasons)
 
 
@@ -350,14 +354,14 @@ async def _refined(
     """Replace the long steps around the latest turning points by short ones, with one query."""
     turns = turning_points(steps)
     # The versions that still run all end with the last step, which is no reason to look there.
-    last_ms = max(each for each in turns if each < steps[-1].end_ms)
+    last_ms = max(turn for turn in turns if turn < steps[-1].end_ms)
     until_ms = min(last_ms + max(step_ms, _LOOKED_BACK_MS), steps[-1].end_ms)
-    recent = [each - step_ms for each in turns if each - step_ms >= until_ms - _FINE_RANGE_MS]
+    recent = [turn - step_ms for turn in turns if turn - step_ms >= until_ms - _FINE_RANGE_MS]
     since_ms = min([*recent, last_ms])
     fine = (await read([name], since_ms, until_ms))[name]
     if not fine or fine[0].end_ms - fine[0].start_ms >= step_ms:
         return steps
-    return sorted([*fine, *(each for each in steps if not since_ms <= each.start_ms < until_ms)])
+    return sorted([*fine, *(step for step in steps if not since_ms <= step.start_ms < until_ms)])
 
 
 def _moved(key: ServiceKey, move: VersionMove, until_ms: int) -> SystemChange:
@@ -387,7 +391,7 @@ def _moved(key: ServiceKey, move: VersionMove, until_ms: int) -> SystemChange:
 def query_range(namespace: str, since_ms: int, until_ms: int) -> dict[str, Any]:
     """Return the fields that limit a query to a namespace and a range of time."""
     # Pad to 13 digits, or the query would read a small number as seconds, not milliseconds.
-    since, until = (f"{max(each, 0):013d}" for each in (since_ms, until_ms))
+    since, until = (f"{max(time_ms, 0):013d}" for time_ms in (since_ms, until_ms))
     return {"namespace": namespace, "since": since, "until": until}
 
 
@@ -396,12 +400,12 @@ def without_repeats(changes: Sequence[SystemChange]) -> list[SystemChange]:
 
     A first call well before the start stays: the instances have restarted since they were deployed.
     """
-    starts = {each.id.removeprefix("start:"): each.time_ms for each in changes}
+    starts = {change.id.removeprefix("start:"): change.time_ms for change in changes}
     return [
-        each
-        for each in changes
-        if not each.id.startswith("first-call:")
-        or starts.get(each.id.partition(":")[2], math.inf) > each.time_ms + _SAME_START_MS
+        change
+        for change in changes
+        if not change.id.startswith("first-call:")
+        or starts.get(change.id.partition(":")[2], math.inf) > change.time_ms + _SAME_START_MS
     ]
 
 

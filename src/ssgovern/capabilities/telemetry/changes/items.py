@@ -61,8 +61,11 @@ async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChang
         and not item.key.service.endswith(SCHEMA)
         and (not scan.services or _owner(item.key.service) in owners)
     ]
-    items.sort(key=lambda each: -each.published_at_ms)
-    hiding = [source.hides for _, source in with_component(Capability, lambda each: each.changes)]
+    items.sort(key=lambda candidate: -candidate.published_at_ms)
+    hiding = [
+        source.hides
+        for _, source in with_component(Capability, lambda capability: capability.changes)
+    ]
     hiding += _is_written_by_dubbo, lambda key, _version: key.group == NAMESPACES_GROUP
     versions = _versions_since(items, scan.since_ms)
     found = []
@@ -78,7 +81,7 @@ async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChang
             push(newest_ms, version.published_at_ms)
         if count % _SLICE == 0:
             await asyncio.sleep(0)
-    found.sort(key=lambda each: -each[2].published_at_ms)
+    found.sort(key=lambda entry: -entry[2].published_at_ms)
     changes = []
     for count, (key, item, version) in enumerate(found[: scan.limit], 1):
         source = item.decoded(version.restores) if version.restores else None

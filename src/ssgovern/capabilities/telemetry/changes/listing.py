@@ -87,18 +87,23 @@ async def list_changes(
         times = instances.query_range(query.namespace, since_ms, until_ms)
         around = TopologyQuery(**times, around=query.service, top=_CALLEES_MAX)
         near = await ask(around.focused(services=[query.service], is_whole=True))
-        services.extend(each.callee for each in near.edges if each.caller == query.service)
+        services.extend(edge.callee for edge in near.edges if edge.caller == query.service)
         # A callee is no less suspect because nothing counts the calls to it.
         outcomes = await ask_clients(cluster_client, query.namespace, limits.CHANGES_WAIT_MS)
         answers, errors = split_errors(outcomes)
-        known = {n for each in answers.values() for client in each.clients for n in client.follows}
+        known = {
+            n
+            for response in answers.values()
+            for client in response.clients
+            for n in client.follows
+        }
         pairs = Subscriptions.of(answers.values(), {query.service, *known}).unmeasured(near)
         unmeasured = sorted(callee for caller, callee in pairs if caller == query.service)
         services.extend(unmeasured[:_CALLEES_MAX])
-        if any(each.errors for each in near.edges if each.caller == query.service):
+        if any(edge.errors for edge in near.edges if edge.caller == query.service):
             far = ranking.graph_query(times, query.service)
             services.extend((await behind_failures(ask, far))[:_CALLEES_MAX])
-        missing = [each.message for each in errors.values()]
+        missing = [error.message for error in errors.values()]
         return SystemChanges(changes=[], more=near.more, missing=missing)
 
     parts = [await _or_missing(add_callees)] if query.callees and services else []
@@ -115,16 +120,16 @@ async def list_changes(
         partial(instances.from_calls, ask, scope, query.limit),
         partial(instances.from_registry, cluster_client, scope, query.limit, rights.services),
     ]
-    for _, source in with_component(Capability, lambda each: each.changes):
+    for _, source in with_component(Capability, lambda capability: capability.changes):
         sources.append(partial(_from_capability, source, cluster_client, scope))
     async with asyncio.TaskGroup() as tasks:
-        asking = [tasks.create_task(_or_missing(each)) for each in sources]
-    parts += [each.result() for each in asking]
-    asked = [each for part in parts for each in part.changes if _is_asked(each, scope)]
+        asking = [tasks.create_task(_or_missing(fetch)) for fetch in sources]
+    parts += [task.result() for task in asking]
+    asked = [change for part in parts for change in part.changes if _is_asked(change, scope)]
     asked = instances.without_undoing_rollouts(instances.without_repeats(asked))
-    found = sorted(filter(rights.allow, asked), key=lambda each: -each.time_ms)
-    shown = [_with_visible_readers(each, rights) for each in found[: query.limit]]
-    for _, source in with_component(Capability, lambda each: each.changes):
+    found = sorted(filter(rights.allow, asked), key=lambda change: -change.time_ms)
+    shown = [_with_visible_readers(change, rights) for change in found[: query.limit]]
+    for _, source in with_component(Capability, lambda capability: capability.changes):
         parts.append(await _or_missing(partial(_judged, source, cluster_client, shown)))
         shown = parts[-1].changes or shown
     return SystemChanges(
@@ -142,23 +147,23 @@ async def behind_failures(ask: instances.AskTelemetry, graph: TopologyQuery) -> 
     failing = {graph.around}
     for _ in range(graph.depth):
         near = await ask(graph.focused(services=sorted(failing)))
-        edges = [each for each in near.edges if each.caller in failing]
-        if (reached := {each.callee for each in edges if each.errors}) <= failing:
+        edges = [edge for edge in near.edges if edge.caller in failing]
+        if (reached := {edge.callee for edge in edges if edge.errors}) <= failing:
             break
         failing |= reached
-    return list(dict.fromkeys(each.callee for each in edges))
+    return list(dict.fromkeys(edge.callee for edge in edges))
 
 
 def _is_asked(change: SystemChange, scope: ChangeScope) -> bool:
     concerned = scope.services if change.service == EVERY_SERVICE else change.readers
-    return any(scope.covers(each, change.time_ms) for each in (change.service, *concerned))
+    return any(scope.covers(service, change.time_ms) for service in (change.service, *concerned))
 
 
 def _with_visible_readers(change: SystemChange, rights: ChangeRights) -> SystemChange:
     if (reach := rights.services) is None:
         return change
     place = ServiceKey(change.namespace, change.group, "")
-    readers = [each for each in change.readers if reach.matches(place._replace(service=each))]
+    readers = [reader for reader in change.readers if reach.matches(place._replace(service=reader))]
     return change.model_copy(update={"readers": readers})
 
 
@@ -207,13 +212,13 @@ async def _from_items(cluster_client: ClusterClient, scope: ChangeScope, top: in
         return SystemChanges.model_validate_json(answer.answer_json)
 
     answers, errors = split_errors(await ask_nodes(by_node, ask))
-    found = [each for answer in answers.values() for each in answer.changes]
-    missing = [each.message for each in errors.values()]
-    if any(not each.service for each in found):
+    found = [change for answer in answers.values() for change in answer.changes]
+    missing = [error.message for error in errors.values()]
+    if any(not change.service for change in found):
         read = await shared_items(cluster_client, scope.namespace, scope.services)
-        found = [read.attributed(each) for each in found]
+        found = [read.attributed(change) for change in found]
         missing += read.missing
-    more = any(each.more for each in answers.values())
+    more = any(changes.more for changes in answers.values())
     return SystemChanges(changes=found, more=more, missing=missing)
 
 
@@ -250,7 +255,7 @@ async def shared_items(
         timeout_ms=limits.CHANGES_WAIT_MS,
     )
     answers, errors = split_errors(outcomes)
-    clients = [client for each in answers.values() for client in each.clients]
-    known = {*services, *(name for each in clients for name in each.registers)}
-    missing = [each.message for each in errors.values()]
+    clients = [client for response in answers.values() for client in response.clients]
+    known = {*services, *(name for client in clients for name in client.registers)}
+    missing = [error.message for error in errors.values()]
     return SharedItems(item_readers(clients, known, namespace), known, missing)

@@ -42,7 +42,7 @@ class InstanceLives:
         last: dict[tuple[ServiceKey | None, str], Event] = {}
         for event in events:
             name = event.key, event.instance_id
-            changed = {each.name: each.after for each in event.changes}
+            changed = {change.name: change.after for change in event.changes}
             if event.kind is EventKind.EXPIRED:
                 self.turns.append(("crash", event))
             elif event.kind in (EventKind.DEREGISTERED, EventKind.LEFT):
@@ -63,10 +63,10 @@ class InstanceLives:
     def corrected(self, key: ServiceKey, instances: Sequence[Instance]) -> list[Instance]:
         """Give each resumed instance the time of its start, or one before every range."""
         return [
-            replace(each, registered_at_ms=self._started_ms.get((key, each.id), -1))
-            if (key, each.id) in self._resumed
-            else each
-            for each in instances
+            replace(instance, registered_at_ms=self._started_ms.get((key, instance.id), -1))
+            if (key, instance.id) in self._resumed
+            else instance
+            for instance in instances
         ]
 
 

@@ -31,15 +31,15 @@ def services_of(change: SystemChange) -> set[str]:
 
 
 def _failures_min(graph: CallGraph, service: str) -> float:
-    return _SHARE_MIN * sum(each.errors for each in graph.services if each.service == service)
+    return _SHARE_MIN * sum(calls.errors for calls in graph.services if calls.service == service)
 
 
 def failing_callees(graph: CallGraph, service: str) -> set[str]:
     """Return the services that a chain of failing calls reaches."""
     least = _failures_min(graph, service)
-    edges = [each for each in graph.edges if each.errors > least]
+    edges = [edge for edge in graph.edges if edge.errors > least]
     reached = {service}
-    while more := {each.callee for each in edges if each.caller in reached} - reached:
+    while more := {edge.callee for edge in edges if edge.caller in reached} - reached:
         reached |= more
     return reached - {service}
 
@@ -47,34 +47,34 @@ def failing_callees(graph: CallGraph, service: str) -> set[str]:
 def failure_chain(graph: CallGraph, service: str) -> list[str]:
     """Follow the calls with the most failures; return the callees on the way, nearest first."""
     least, chain = _failures_min(graph, service), [service]
-    edges = [each for each in graph.edges if each.errors > least]
+    edges = [edge for edge in graph.edges if edge.errors > least]
     while onward := [e for e in edges if e.caller == chain[-1] and e.callee not in chain]:
-        chain.append(max(onward, key=lambda each: each.errors).callee)
+        chain.append(max(onward, key=lambda edge: edge.errors).callee)
     return chain[1 : HOPS_MAX + 1]
 
 
 def bystanders(graph: CallGraph, service: str) -> set[str]:
     """Return the callees that get too few calls to explain a service's failures."""
     least, callers = _failures_min(graph, service), {service, *failing_callees(graph, service)}
-    edges = [each for each in graph.edges if each.caller in callers]
+    edges = [edge for edge in graph.edges if edge.caller in callers]
     return {e.callee for e in edges} - {e.callee for e in edges if e.calls >= least} - callers
 
 
 def failing_routes(routes: Sequence[NamedCalls]) -> list[NamedCalls]:
     """Return the routes with the most failures."""
-    least = _SHARE_MIN * sum(each.errors for each in routes)
+    least = _SHARE_MIN * sum(calls.errors for calls in routes)
     return sorted((e for e in routes if e.errors > least), key=lambda e: -e.errors)[:_ROUTES_MAX]
 
 
 def callees_of(route: NamedCalls, tree: CallTree) -> set[str]:
     """Return a failing route's callees, since a good status may come with an unusable response."""
     least = _SHARE_MIN * route.errors / route.calls
-    return {each.service for each in tree.hops if each.per_request >= least and not each.is_queued}
+    return {hop.service for hop in tree.hops if hop.per_request >= least and not hop.is_queued}
 
 
 def slow_callees(tree: CallTree) -> set[str]:
     """Return the services in which requests spend much of their time."""
-    return {each.service for each in tree.hops if each.share >= _SHARE_MIN}
+    return {hop.service for hop in tree.hops if hop.share >= _SHARE_MIN}
 
 
 def likeliest(
@@ -82,15 +82,15 @@ def likeliest(
 ) -> list[SystemChange]:
     """Return the likely causes among changes, which are the newest first."""
     latest: dict[tuple[str, ...], SystemChange] = {}
-    for each in changes:
+    for change in changes:
         # An alarm's time is that of its readings, which lag behind.
-        is_before = -limits.ALARMS_LAG_MS <= fired_ms - each.time_ms <= limits.ALARMS_CHANGES_MS
-        if is_before and not services_of(each).isdisjoint(("*", *involved)):
+        is_before = -limits.ALARMS_LAG_MS <= fired_ms - change.time_ms <= limits.ALARMS_CHANGES_MS
+        if is_before and not services_of(change).isdisjoint(("*", *involved)):
             # A rollout stands for its deployment, and a step for the earlier steps.
-            kind = "deployment" if each.kind == "rollout" else each.kind
-            key = each.group, each.service, kind, each.item
-            if key not in latest or latest[key].verdict == each.kind == "rollout":
-                latest[key] = each
+            kind = "deployment" if change.kind == "rollout" else change.kind
+            key = change.group, change.service, kind, change.item
+            if key not in latest or latest[key].verdict == change.kind == "rollout":
+                latest[key] = change
     # A crash is often the effect of another change, and every deployment brings stops.
     ranks = {"worse": 0, "crash": 2, "no-worse": 3, "stop": 4, "return": 4}
     return sorted(latest.values(), key=lambda e: ranks.get(e.verdict or e.kind, 1))[:_LIKELY_MAX]

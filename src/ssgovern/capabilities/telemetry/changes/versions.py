@@ -52,12 +52,12 @@ def turning_points(steps: Sequence[VersionStep]) -> list[int]:
 
 def moves(steps: Sequence[VersionStep], new: Collection[str]) -> Iterator[VersionMove]:
     """Yield the first calls of the `new` versions, each rollback, and each return after one."""
-    first_ms = {each.version: each.start_ms for each in reversed(steps)}
+    first_ms = {step.version: step.start_ms for step in reversed(steps)}
     for version, began_ms in first_ms.items():
-        own = [each for each in steps if each.version == version]
+        own = [step for step in steps if step.version == version]
         older = [e for e in steps if e.version != version and first_ms[e.version] <= began_ms]
-        calls = sum(each.calls for each in own)
-        all_calls = sum(each.calls for each in steps if began_ms <= each.start_ms < own[-1].end_ms)
+        calls = sum(step.calls for step in own)
+        all_calls = sum(step.calls for step in steps if began_ms <= step.start_ms < own[-1].end_ms)
         if version in new:
             yield VersionMove("first-call", own[0])
         for last, following in pairwise([*[None] * (version not in new), *own, None]):
@@ -66,11 +66,11 @@ def moves(steps: Sequence[VersionStep], new: Collection[str]) -> Iterator[Versio
             if since_ms == until_ms:
                 continue
             pause = older[bisect_left(older, (since_ms,)) : bisect_left(older, (until_ms,))]
-            missed = min(calls, sum(each.calls for each in pause) * calls / max(1, all_calls))
+            missed = min(calls, sum(step.calls for step in pause) * calls / max(1, all_calls))
             if missed < _MISSED_CALLS_MIN or pause[-1].end_ms - since_ms < _PAUSE_MS_MIN:
                 continue
             if last:
-                heir = max(pause, key=lambda each: each.calls).version
+                heir = max(pause, key=lambda step: step.calls).version
                 taken = next(e for e in older if e.version == heir and e.end_ms >= since_ms)
                 yield VersionMove("back", taken, version)
             if following:

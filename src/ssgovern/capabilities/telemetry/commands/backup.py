@@ -26,7 +26,9 @@ _collector = click.option("--collector", metavar="ID", help="Only this one, with
 
 
 def _chosen(ids: list[str], collector: str | None) -> list[str]:
-    if chosen := [each for each in ids if collector in (None, each.partition(".")[0])]:
+    if chosen := [
+        collector_id for collector_id in ids if collector in (None, collector_id.partition(".")[0])
+    ]:
         return chosen
     raise ConfigError(f"found no such collector; there are: {', '.join(ids) or 'none'}")
 
@@ -41,7 +43,7 @@ async def backup(target: Target, /, file: Path, collector: str | None) -> None:
         raise ConfigError(f"{file} exists: name another file")
     async with connected(target) as registry:
         client = registry.capability("telemetry")
-        ids = _chosen([each.id for each in await find_collectors(client)], collector)
+        ids = _chosen([address.id for address in await find_collectors(client)], collector)
         try:
             with NamedTemporaryFile(dir=file.parent) as draft:
                 with ZipFile(draft, "w", ZIP_DEFLATED, compresslevel=1) as archive:
@@ -74,14 +76,14 @@ async def _download(client: CapabilityClient, id_: str, name: str, out: IO[bytes
 @_collector
 def restore(file: Path, directory: Path, collector: str | None) -> None:
     """Put the counts from FILE into a directory that has none."""
-    if found := [path for each in BACKUP_FILES for path in directory.rglob(f"{each}*")]:
+    if found := [path for service in BACKUP_FILES for path in directory.rglob(f"{service}*")]:
         raise ConfigError(f"{found[0]} exists: stop the collector, and move its counts away")
     try:
         directory.mkdir(0o750, parents=True, exist_ok=True)
         with ZipFile(file) as archive, TemporaryDirectory(dir=directory) as drafts:
             ids = _chosen(json.loads(archive.read("collectors.json")), collector)
             places: dict[str, Path] = {}
-            if len(firsts := sorted({each.partition(".")[0] for each in ids})) > 1:
+            if len(firsts := sorted({collector_id.partition(".")[0] for collector_id in ids})) > 1:
                 raise ConfigError(f"choose one of {', '.join(firsts)} with --collector")
             for id_, name in ((id_, name) for id_ in ids for name in BACKUP_FILES):
                 place = process_directory(directory, int(id_.partition(".")[2] or 1)) / name

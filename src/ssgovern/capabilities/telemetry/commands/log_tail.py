@@ -22,16 +22,16 @@ async def followed(
     ask: Ask, query: Document, first: Document
 ) -> AsyncGenerator[tuple[list[Document], list[str]]]:
     """Yield new lines, oldest first, with new problems; at first those of the answer `first`."""
-    query = {name: each for name, each in query.items() if name not in ("since", "limit")}
+    query = {name: value for name, value in query.items() if name not in ("since", "limit")}
     lines, problems = first["logs"], gaps_of(first)
     # Lines before those that the first answer lists were not asked for.
     oldest_us = lines[-1]["time_us"] if first["more"] and lines else first["since_ms"] * 1000
     until_ms, shown, told = first["until_ms"], set[tuple[int, str]](), list[str]()
     while True:
-        new = [each for each in lines if each["time_us"] >= oldest_us and _key(each) not in shown]
-        yield new[::-1], [each for each in problems if each not in told]
+        new = [line for line in lines if line["time_us"] >= oldest_us and _key(line) not in shown]
+        yield new[::-1], [problem for problem in problems if problem not in told]
         since_ms, told = until_ms - _LATE_MS, problems
-        shown = {each for each in (*shown, *map(_key, new)) if each[0] >= since_ms * 1000}
+        shown = {key for key in (*shown, *map(_key, new)) if key[0] >= since_ms * 1000}
         await asyncio.sleep(_EVERY_S)
         try:
             lines, problems, until_ms = await _since(ask, query, since_ms)

@@ -85,14 +85,14 @@ def _summary(metric: Document) -> list[str]:
 def _print_metric(metric: Document, by: str, *, is_divided: bool) -> None:
     columns, rows = _COLUMNS[metric["kind"]], []
     for line in metric["lines"]:
-        for each in line["points"] if is_divided else [line["total"]]:
+        for point in line["points"] if is_divided else [line["total"]]:
             row = [line["name"] or "(none)"] if by else []
             if is_divided:
-                at = datetime.fromtimestamp(each["time_ms"] / 1000).astimezone()
+                at = datetime.fromtimestamp(point["time_ms"] / 1000).astimezone()
                 row.append(at.isoformat(" ")[:19])
-            rows.append(row + [_figure(each, column) for column in columns])
+            rows.append(row + [_figure(point, column) for column in columns])
     heads = [*[by] * bool(by), *["time"] * is_divided, *columns]
-    print_table([each.upper() for each in heads], rows)
+    print_table([head.upper() for head in heads], rows)
 
 
 def _figure(figures: Document, name: str) -> str:

@@ -117,7 +117,7 @@ async def _answer(registry: Registry, kind: str, query: Document) -> Document:
         found = joined(kind, found, page)
     assert found is not None, "a range is never empty"
     if most and (unlisted := found[kind][most:]):
-        next_us = max(each.get("time_us") or each["start_us"] for each in unlisted)
+        next_us = max(record.get("time_us") or record["start_us"] for record in unlisted)
         found |= {kind: found[kind][:most], "more": True, "next_until_ms": next_us // 1000 + 1}
     return found
 
@@ -158,7 +158,7 @@ async def _show_all(
                 continue
             show(page[kind])
             is_empty = is_empty and not page[kind]
-            _warn(each for each in gaps_of(page) if each not in gaps)
+            _warn(gap for gap in gaps_of(page) if gap not in gaps)
             gaps = gaps_of(page)
     if is_empty and not target.json:
         click.echo(_NOTHING, err=True)
@@ -182,7 +182,7 @@ def _figures(each: Document) -> list[str]:
 
 
 def _note_sampling(figures: Sequence[Document]) -> None:
-    if count := sum(each.get("from_spans", False) for each in figures):
+    if count := sum(figure.get("from_spans", False) for figure in figures):
         note = f"{count} of {len(figures)} counted from spans: unsampled calls may be missing"
         click.echo(note, err=True)
 
@@ -203,7 +203,7 @@ async def services(target: Target, /, **given: object) -> None:
     """Show rate, errors and percentiles of each service."""
 
     def show(answer: Document) -> None:
-        rows = [[each["service"], *_figures(each)] for each in answer["services"]]
+        rows = [[service["service"], *_figures(service)] for service in answer["services"]]
         _table(("SERVICE", *_FIGURES), rows)
         _note_sampling(answer["services"])
 
@@ -254,27 +254,27 @@ async def traces(target: Target, /, *, is_all: bool, **given: object) -> None:
 
 def _print_traces(traces: Sequence[Document]) -> None:
     """Print a line for each trace. A table would need all rows to size its columns."""
-    for each in traces:
-        service, name, duration, _ = _span(each, 0)
-        head = f"{each['trace_id']}  {_time(each['start_us'])}  {duration:>9}"
-        tail = f"  (failed in {each['failed_in']})" if each["failed_in"] else ""
+    for summary in traces:
+        service, name, duration, _ = _span(summary, 0)
+        head = f"{summary['trace_id']}  {_time(summary['start_us'])}  {duration:>9}"
+        tail = f"  (failed in {summary['failed_in']})" if summary["failed_in"] else ""
         click.echo(visible(f"{head}  {service}: {name}{tail}"))
 
 
 def nested(spans: list[Document]) -> list[tuple[Document, int]]:
     """Return each span with its depth, after its parent, whose clock may be ahead of its own."""
-    children: dict[str, list[Document]] = {each["span_id"]: [] for each in spans}
+    children: dict[str, list[Document]] = {member["span_id"]: [] for member in spans}
     roots: list[Document] = []
-    for each in spans:
-        children.get(each["parent_id"], roots).append(each)
+    for member in spans:
+        children.get(member["parent_id"], roots).append(member)
     placed: dict[int, tuple[Document, int]] = {}
     # No root leads to the spans whose parents form a cycle.
-    stack = [(each, 0) for each in reversed([*roots, *spans])]
+    stack = [(member, 0) for member in reversed([*roots, *spans])]
     while stack:
         span, depth = stack.pop()
         if id(span) not in placed:
             placed[id(span)] = span, depth
-            stack += [(each, depth + 1) for each in reversed(children.pop(span["span_id"], []))]
+            stack += [(child, depth + 1) for child in reversed(children.pop(span["span_id"], []))]
     return list(placed.values())
 
 
@@ -456,8 +456,8 @@ async def calls(target: Target, /, **given: object) -> None:
 
     def show(answer: Document) -> None:
         rows = [
-            [f"{each['name'] or '(none)'} {each.get('version', '')}".strip(), *_figures(each)]
-            for each in answer["groups"]
+            [f"{group['name'] or '(none)'} {group.get('version', '')}".strip(), *_figures(group)]
+            for group in answer["groups"]
         ]
         _table((str(given["by"]).upper(), *_FIGURES), rows)
         _note_sampling(answer["groups"])
@@ -478,20 +478,20 @@ def _print_logs(lines: Sequence[Document], mark: str = "", *, names_trace: bool 
         first += f"  trace={line['trace_id']}" * (bool(line["trace_id"]) and names_trace)
         rest += line["attributes"].get("exception.stacktrace", "").splitlines()
         # Indent further lines, so that they cannot be taken for lines of another service.
-        for text in (f"{head}: {first}", *(f"    {each.expandtabs(4)}" for each in rest)):
+        for text in (f"{head}: {first}", *(f"    {body_line.expandtabs(4)}" for body_line in rest)):
             click.echo(visible(text))
 
 
 def _print_histogram(answer: Document) -> None:
-    totals = [sum(each["levels"].values()) for each in answer["points"]]
+    totals = [sum(point["levels"].values()) for point in answer["points"]]
     rows = [
         [
-            _time(each["time_ms"] * 1000)[:19],
+            _time(point["time_ms"] * 1000)[:19],
             str(total),
-            str(sum(each["levels"].get(level, 0) for level in ("error", "fatal"))),
+            str(sum(point["levels"].get(level, 0) for level in ("error", "fatal"))),
             "#" * -(-_BAR_CHARS * total // max(totals)),
         ]
-        for each, total in zip(answer["points"], totals, strict=True)
+        for point, total in zip(answer["points"], totals, strict=True)
     ]
     _table(("TIME", "LINES", "ERRORS", ""), rows)
 
@@ -509,11 +509,11 @@ async def exceptions(target: Target, /, **given: object) -> None:
     def show(answer: Document) -> None:
         rows = [
             [
-                *(each["type"], str(each["lines"])),
-                *(_time(each[name])[:19] for name in ("first_us", "last_us")),
-                ", ".join(each["services"]),
+                *(exception["type"], str(exception["lines"])),
+                *(_time(exception[name])[:19] for name in ("first_us", "last_us")),
+                ", ".join(exception["services"]),
             ]
-            for each in answer["exceptions"]
+            for exception in answer["exceptions"]
         ]
         _table(("EXCEPTION", "LINES", "FIRST", "LAST", "SERVICES"), rows)
 
@@ -530,23 +530,23 @@ async def status(target: Target, /, **given: object) -> None:
         collectors, now_ms = answer["collectors"], answer["until_ms"]
         rows = [
             [
-                *(each[name] for name in ("id", "http_address", "grpc_address")),
-                bytes_text(each["disk_bytes"]),
-                bytes_text(each["budget_bytes"]) if each.get("budget_bytes") else "-",
-                *(map(duration_text, kept) if (kept := history_ms(each, now_ms)) else "--"),
-                each["problem"] or "ok",
+                *(collector[name] for name in ("id", "http_address", "grpc_address")),
+                bytes_text(collector["disk_bytes"]),
+                bytes_text(collector["budget_bytes"]) if collector.get("budget_bytes") else "-",
+                *(map(duration_text, kept) if (kept := history_ms(collector, now_ms)) else "--"),
+                collector["problem"] or "ok",
             ]
-            for each in collectors
+            for collector in collectors
         ]
         heads = "COLLECTOR", "OTLP/HTTP", "OTLP/GRPC", "DISK", "BUDGET", "ALL RECORDS", "FAILURES"
         _table((*heads, "STATE"), rows)
-        for each in collectors:
-            if advice := short_history(each, now_ms):
+        for collector in collectors:
+            if advice := short_history(collector, now_ms):
                 click.echo("\n" + visible(f"{advice.problem}: {advice.remedy}"))
         losses = [
-            [each["id"], loss["service"], loss["what"], loss["why"], str(loss["count"])]
-            for each in collectors
-            for loss in each["losses"]
+            [collector["id"], loss["service"], loss["what"], loss["why"], str(loss["count"])]
+            for collector in collectors
+            for loss in collector["losses"]
         ]
         if losses:
             click.echo()

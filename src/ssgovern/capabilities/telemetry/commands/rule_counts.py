@@ -50,7 +50,7 @@ async def rules(target: Target, /, *, service: str, **given: object) -> None:
         survey = RuleSurvey(store, time.time())
         statuses = [] if target.json else await survey.of_stored(stored, service)
     counts = RuleCountsList.model_validate(answer).counts
-    documents = [each.document for each in stored if each.document]
+    documents = [document.document for document in stored if document.document]
     figures = figures_of(service, documents, counts, time.time())
     if target.json:
         totals = [
@@ -70,8 +70,12 @@ async def rules(target: Target, /, *, service: str, **given: object) -> None:
     if not (figures or own):
         click.echo(f"{service!r} has no limit, breaker or switch, and no resource", err=True)
     # The figures of a resource include the refusals of other rules, so they prove no enforcement.
-    shown = {each.id for each in figures}
-    for status in (each for each in statuses if each.is_faulty and each.rule in shown):
+    shown = {own_figures.id for own_figures in figures}
+    for status in (
+        rule_status
+        for rule_status in statuses
+        if rule_status.is_faulty and rule_status.rule in shown
+    ):
         where = f"see `ss-govern rules followers {service}{target.place}`"
         click.echo(visible(f"warning: {status.rule} is {status.words}: {where}"), err=True)
     queries.warn_if_incomplete(answer)
@@ -79,18 +83,18 @@ async def rules(target: Target, /, *, service: str, **given: object) -> None:
 
 def _print(kind: str, found: list[RuleFigures], *, is_divided: bool) -> None:
     rows = []
-    for each in found:
-        name = f"{each.id} (deleted)" if each.is_gone else each.id
+    for figures in found:
+        name = f"{figures.id} (deleted)" if figures.is_gone else figures.id
         sources = ", ".join(
             f"{e.counted_by} ({e.source}{f': all of {e.resource}' if e.resource else ''})"
-            for e in each.counts
+            for e in figures.counts
         )
-        for point in each.points if is_divided else [each.total] * bool(each.counts):
+        for point in figures.points if is_divided else [figures.total] * bool(figures.counts):
             at = datetime.fromtimestamp(point.time_ms / 1000).astimezone().isoformat(" ")[:19]
             mean = "-" if point.mean_ms is None else f"{point.mean_ms:.0f} ms"
             rest = [sources] if kind == "RULE" else [str(point.failed), mean]
             rows.append([name, *[at] * is_divided, str(point.passed), str(point.refused), *rest])
-        if not each.counts:
+        if not figures.counts:
             rows.append([name, *["-"] * (2 + is_divided), "no calls counted"])
     more = ["COUNTED BY"] if kind == "RULE" else ["FAILED", "MEAN"]
     print_table([kind, *["TIME"] * is_divided, "PASSED", "REFUSED", *more], rows)

@@ -127,7 +127,7 @@ class PageAddress:
         """The length of the chosen range."""
         if (given := _RANGE.fullmatch(self.text("range").lower())) is None:
             return RANGES_S[self.ranges[0]]
-        longest_s = max(RANGES_S[each] for each in self.ranges)
+        longest_s = max(RANGES_S[name] for name in self.ranges)
         return min(max(int(given[1]) * _UNITS_S[given[2]], _RANGE_S_MIN), longest_s)
 
     def but(self, **changes: object) -> str:

@@ -60,8 +60,8 @@ def read_bounds(content: bytes) -> NamespaceBounds:
         return NamespaceBounds(fault=str(error))
     found: dict[str, CallBounds] = {}
     faults = []
-    lines = {key: value for each in documents for key, value in each.items()}
-    for key in sorted(lines, key=lambda each: not each.startswith("*.")):
+    lines = {key: value for document in documents for key, value in document.items()}
+    for key in sorted(lines, key=lambda line: not line.startswith("*.")):
         service, _, name = key.rpartition(".")
         before = NamespaceBounds(found).of(service)
         try:

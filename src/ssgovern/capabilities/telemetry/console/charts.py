@@ -112,7 +112,7 @@ class TimeAxis(NamedTuple):
     ) -> LineChart:
         """Draw the first `LINES_MAX` series, whose points are in the order of time."""
         shown = {name: dict(points) for name, points in list(series.items())[:LINES_MAX]}
-        most = max((value for each in shown.values() for value in each.values()), default=0)
+        most = max((value for points in shown.values() for value in points.values()), default=0)
         top = _round_above(max(most, unit.least, threshold or 0), unit.base)
         level = None
         if threshold is not None and threshold >= 0:
@@ -121,10 +121,10 @@ class TimeAxis(NamedTuple):
         range_s = (until_ms - since_ms) / 1000
         tick_ms = 1000 * next((s for s in _TICKS_S if s * _TICKS_MAX >= range_s), _TICKS_S[-1])
         ticks = range(-(-since_ms // tick_ms) * tick_ms, until_ms, tick_ms)
-        marks = [(self.x(each.time_ms), each) for each in self.marks]
+        marks = [(self.x(mark.time_ms), mark) for mark in self.marks]
         readings = [
             [self.x(ms), ms, *(unit.write(e[ms]) if ms in e else "" for e in shown.values())]
-            for ms in sorted({ms for each in shown.values() for ms in each})
+            for ms in sorted({ms for points in shown.values() for ms in points})
         ]
         return LineChart(
             title,
@@ -150,8 +150,8 @@ class TimeAxis(NamedTuple):
             last_ms = time_ms
         return ChartLine(
             name,
-            "".join(f"M{'L'.join(each)}" for each in stretches if len(each) > 1),
-            "".join(f"M{each[0]}h0" for each in stretches if len(each) == 1),
+            "".join(f"M{'L'.join(stretch)}" for stretch in stretches if len(stretch) > 1),
+            "".join(f"M{stretch[0]}h0" for stretch in stretches if len(stretch) == 1),
         )
 
 
@@ -168,12 +168,12 @@ def _labels(marks: Sequence[tuple[float, ChartMark]]) -> list[MarkLabel]:
         groups[-1].append(index)
     return [
         MarkLabel(
-            marks[each[0]][0],
-            marks[each[0]][1].label
-            or "–".join(str(index + 1) for index in sorted({each[0], each[-1]})),
-            "\n".join(marks[index][1].text for index in each),
+            marks[group[0]][0],
+            marks[group[0]][1].label
+            or "–".join(str(index + 1) for index in sorted({group[0], group[-1]})),
+            "\n".join(marks[index][1].text for index in group),
         )
-        for each in groups
+        for group in groups
     ]
 
 

@@ -72,7 +72,7 @@ def fitted(name: str, width: int) -> str:
 
     The last part of a path, such as the method in a gRPC name, is kept whole if there is room.
     """
-    most = width // 2 if any(ord(each) >= 0x2E80 for each in name) else width
+    most = width // 2 if any(ord(character) >= 0x2E80 for character in name) else width
     last = len(name) - name.rfind("/")
     tail = max((most - 1) // 2, last if last < min(most - 4, len(name)) else 0)
     return name if len(name) <= most else f"{name[: most - 1 - tail]}…{name[-tail:]}"
@@ -118,6 +118,6 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
         "tm": {
             "ranges_s": RANGES_S,
             "full_shares": FULL_SHARES,
-            **{each.__name__: each for each in formats},
+            **{formatter.__name__: formatter for formatter in formats},
         }
     }

@@ -96,13 +96,13 @@ class PageVisit:
     def scope(self, window: TimeWindow) -> dict[str, Any]:
         """Return the fields that limit a query to the page's namespace and a range."""
         # Pad to 13 digits, or the query would read a small number as seconds, not milliseconds.
-        since, until = (f"{max(each, 0):013d}" for each in window)
+        since, until = (f"{max(time_ms, 0):013d}" for time_ms in window)
         return {"namespace": self.address.namespace, "since": since, "until": until}
 
     async def ask(self, query: TelemetryQuery[A]) -> A:
         """Answer a query for the services that the visitor may see."""
         answer = await ask(self.site.backend, self.call.who, query.focused(is_interactive=True))
-        self.missing |= {each.id: self._reason(each) for each in answer.missing}
+        self.missing |= {collector.id: self._reason(collector) for collector in answer.missing}
         self.thinned_until_ms = max(self.thinned_until_ms, answer.thinned_until_ms)
         self.covered = self.covered or TimeWindow(
             answer.since_ms, min(answer.until_ms, self.now_ms)
@@ -160,10 +160,10 @@ async def of_each[T](visits: Sequence[PageVisit], ask: _Ask[T]) -> list[T]:
     try:
         for first in range(0, len(visits), _TOGETHER_MAX):
             async with asyncio.TaskGroup() as group:
-                tasks += [group.create_task(ask(each)) for each in visits[first:][:_TOGETHER_MAX]]
+                tasks += [group.create_task(ask(visit)) for visit in visits[first:][:_TOGETHER_MAX]]
     except BaseExceptionGroup as failures:
         raise failures.exceptions[0] from None
-    return [each.result() for each in tasks]
+    return [task.result() for task in tasks]
 
 
 class TelemetryPage(NamedTuple):

@@ -58,14 +58,15 @@ async def collector_facts(site: Site, call: ConsoleCall) -> CollectorFacts:
     found = await call.queries.briefly(("collectors",), ask)
     collectors = [] if isinstance(found, SsGovernError) else found.collectors
     reach = _reach_of_any(site, call)
-    names = {name for each in collectors for name in each.namespaces}
-    names = {each for each in names if reach is None or visible_in(reach, each)}
+    names = {name for collector in collectors for name in collector.namespaces}
+    names = {name for name in names if reach is None or visible_in(reach, name)}
     names |= {*site.summary.within(reach).namespaces}
     address = collectors[0].http_address if collectors else _USUAL_ADDRESS
     losing = [
-        each.id
-        for each in collectors
-        if each.is_dropping_series or any(e.why in ("overload", "unstored") for e in each.losses)
+        collector.id
+        for collector in collectors
+        if collector.is_dropping_series
+        or any(e.why in ("overload", "unstored") for e in collector.losses)
     ]
     return CollectorFacts(sorted(names - {COLLECTORS.namespace}), f"http://{address}", losing)
 

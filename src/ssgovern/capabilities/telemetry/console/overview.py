@@ -130,7 +130,9 @@ async def _graph(visit: PageVisit, window: TimeWindow) -> CallGraph:
     every = ServiceCallsQuery(**visit.scope(window))
     found = await visit.ask(every.focused(is_whole=True, has_callers=False))
     bounds, edges = visit.address.bounds, []
-    if slow := [each.service for each in found.services if bounds.of(each.service).is_slow(each)]:
+    if slow := [
+        calls.service for calls in found.services if bounds.of(calls.service).is_slow(calls)
+    ]:
         around = TopologyQuery(**visit.scope(window), top=_EDGES_MAX)
         edges = (await visit.ask(around.focused(services=slow))).edges
     return CallGraph(**dict(found), edges=edges)
@@ -143,23 +145,23 @@ async def _troubles_in(visit: PageVisit) -> Troubles:
     judged = graph.judged(calls, at.bounds).values()
     of_rules = RuleCountsQuery(**visit.scope(window)).focused(is_whole=True)
     counts = (await visit.ask(of_rules)).counts
-    received = {each.service: each.calls for each in calls.services}
+    received = {service_calls.service: service_calls.calls for service_calls in calls.services}
     ratios = refused_ratios(received, {}, counts, _REFUSED_CALLS_MIN)
     return Troubles(
-        [Trouble(at, each) for each in judged if each.condition in ("failing", "slow")],
+        [Trouble(at, service) for service in judged if service.condition in ("failing", "slow")],
         [f"{id_}: {reason}" for id_, reason in visit.missing.items()],
-        [(at.namespace, each) for each in received],
-        [(at.namespace, each) for each in ratios if ratios[each] > _REFUSED_SHARE],
+        [(at.namespace, service) for service in received],
+        [(at.namespace, service) for service in ratios if ratios[service] > _REFUSED_SHARE],
     )
 
 
 async def _troubles(visits: Sequence[PageVisit]) -> Troubles:
     parts = await of_each(visits, _troubles_in)
     return Troubles(
-        sorted((each for part in parts for each in part.found), key=_severity, reverse=True),
-        list(dict.fromkeys(each for part in parts for each in part.missing)),
-        [each for part in parts for each in part.called],
-        [each for part in parts for each in part.refusing],
+        sorted((trouble for part in parts for trouble in part.found), key=_severity, reverse=True),
+        list(dict.fromkeys(collector for part in parts for collector in part.missing)),
+        [service for part in parts for service in part.called],
+        [service for part in parts for service in part.refusing],
     )
 
 
@@ -177,7 +179,9 @@ async def _changes(visits: Sequence[PageVisit]) -> SystemChanges:
             # Older changes would not be shown, and searching the calls for them is costly.
             window = window._replace(since_ms=max(window.since_ms, found[-1].time_ms))
         listed = await changes_in(visit, window, "", _CHANGES_SHOWN)
-        found = sorted([*found, *listed.changes], key=lambda each: -each.time_ms)[:_CHANGES_SHOWN]
+        found = sorted([*found, *listed.changes], key=lambda change: -change.time_ms)[
+            :_CHANGES_SHOWN
+        ]
         missing += listed.missing
     return SystemChanges(changes=found, missing=list(dict.fromkeys(missing)))
 
@@ -189,7 +193,7 @@ def _named(namespace: str, service: str) -> str:
 async def _namespaces(site: Site, call: ConsoleCall) -> list[str]:
     reach = reach_of(site, call, "read")
     known = {DEFAULT_NAMESPACE, *(await collector_facts(site, call)).namespaces}
-    return sorted(each for each in known if reach is None or visible_in(reach, each))
+    return sorted(namespace for namespace in known if reach is None or visible_in(reach, namespace))
 
 
 async def _asked[T](
@@ -215,12 +219,15 @@ async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
     namespaces = [chosen] if chosen else await _namespaces(site, call)
     alarms, troubles = await _firing(site, call), await _asked(site, call, namespaces, _troubles)
     flags = [
-        ServiceFlag(each.namespace, each.service, each.name, each.level == "critical")
-        for each in (() if isinstance(alarms, SsGovernError) else alarms)
+        ServiceFlag(alarm.namespace, alarm.service, alarm.name, alarm.level == "critical")
+        for alarm in (() if isinstance(alarms, SsGovernError) else alarms)
     ]
-    for at, each in () if isinstance(troubles, SsGovernError) else troubles.found:
-        word, is_bad = say(f"telemetry_is_{each.condition}"), each.condition == "failing"
-        flags.append(ServiceFlag(at.namespace, each.calls.service, word, is_bad))
+    for at, judged_service in () if isinstance(troubles, SsGovernError) else troubles.found:
+        word, is_bad = (
+            say(f"telemetry_is_{judged_service.condition}"),
+            judged_service.condition == "failing",
+        )
+        flags.append(ServiceFlag(at.namespace, judged_service.calls.service, word, is_bad))
     for namespace, service in () if isinstance(troubles, SsGovernError) else troubles.refusing:
         flags.append(ServiceFlag(namespace, service, say("telemetry_refusing")))
     return flags
@@ -262,11 +269,11 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
         troubles = Troubles([], [renderer.fault(troubles)] * has_collector)
     if isinstance(changes, SsGovernError):
         changes = SystemChanges(changes=[], missing=[renderer.fault(changes)])
-    met = [each for each in alarms if each.phase != "clearing"]
-    is_critical = any(each.level == "critical" and not each.silenced for each in met)
+    met = [alarm for alarm in alarms if alarm.phase != "clearing"]
+    is_critical = any(alarm.level == "critical" and not alarm.silenced for alarm in met)
     for into, key, some in (
         (bad if is_critical else notes, "firing", met),
-        (notes, "clearing", [each for each in alarms if each.phase == "clearing"]),
+        (notes, "clearing", [alarm for alarm in alarms if alarm.phase == "clearing"]),
     ):
         link = url(f"{HOME}/alarms", ns=some[0].namespace) if some else ""
         reason(into, key, [f"{e.name} ({_named(e.namespace, e.service)})" for e in some], link)
@@ -277,15 +284,15 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
             if e.service.condition == condition
         ]
         link = service_path(*places[0]) if places else ""
-        reason(into, condition, [_named(*each) for each in places], link)
-    reason(notes, "refusing", [_named(*each) for each in troubles.refusing])
+        reason(into, condition, [_named(*place) for place in places], link)
+    reason(notes, "refusing", [_named(*service) for service in troubles.refusing])
     reason(notes, "unknown_calls", troubles.missing)
     reason(notes, "unchecked", namespaces[_NAMESPACES_MAX:] if has_collector else ())
     reason(notes, "losing", (await collector_facts(site, call)).losing)
     if doubting.result():
         notes.append(renderer.say("telemetry_why_partial_alarms"))
 
-    newest = next((each.namespace for each in changes.changes), "")
+    newest = next((change.namespace for change in changes.changes), "")
     if isinstance(traffic, SsGovernError):
         charts = renderer.piece("telemetry_no_traffic", renderer.fault(traffic)) * has_collector
     else:

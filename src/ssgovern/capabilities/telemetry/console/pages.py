@@ -118,8 +118,8 @@ async def _namespaces(site: Site, call: ConsoleCall) -> dict[str, int]:
 
 async def _fill_collectors(visit: PageVisit) -> None:
     found = await visit.ask(CollectorsQuery(**visit.scope(visit.window())))
-    losses = [(each.id, loss) for each in found.collectors for loss in each.losses]
-    losses.sort(key=lambda each: -each[1].count)
+    losses = [(collector.id, loss) for collector in found.collectors for loss in collector.losses]
+    losses.sort(key=lambda entry: -entry[1].count)
     visit.show("collectors", "collectors", found, losses[: limits.CONSOLE_ROWS_MAX])
 
 

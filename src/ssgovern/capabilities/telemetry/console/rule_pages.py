@@ -79,7 +79,7 @@ async def _documents(visit: PageVisit, key: ServiceKey) -> list[RuleDocument]:
     found = await RuleQueries(visit.site, visit.call, key).documents()
     if isinstance(found, SsGovernError):
         raise found
-    return [each.document for each in found if each.document]
+    return [document.document for document in found if document.document]
 
 
 async def _figures(
@@ -115,7 +115,11 @@ async def _beside_rules(site: Site, call: ConsoleCall, key: ServiceKey) -> Marku
         visit = PageVisit(site, call, address)
         window = visit.window()
         figures, found = await _figures(visit, key, window, _SPARK_POINTS)
-        rows = [(each, _sparks(each.points, found)) for each in figures if not each.is_gone]
+        rows = [
+            (own_figures, _sparks(own_figures.points, found))
+            for own_figures in figures
+            if not own_figures.is_gone
+        ]
         fault = "; ".join(f"{id_}: {reason}" for id_, reason in visit.missing.items())
         return call.renderer.piece("telemetry_rule_slots", address, key.service, rows, fault)
 
@@ -134,7 +138,7 @@ async def _beside_rules(site: Site, call: ConsoleCall, key: ServiceKey) -> Marku
 def _sparks(points: Sequence[RulePoint], found: RuleCountsList) -> tuple[str, str]:
     """Return the lines of passed and of refused calls, in a box of 100 by 20."""
     times = range(found.since_ms, found.until_ms, found.step_ms)
-    top = max((max(each.passed, each.refused) for each in points), default=0) or 1
+    top = max((max(point.passed, point.refused) for point in points), default=0) or 1
 
     def line(values: dict[int, int]) -> str:
         heights = (19 - 18 * values.get(time_ms, 0) / top for time_ms in times)
@@ -156,8 +160,12 @@ async def _fill(visit: PageVisit) -> None:
         return
     if not at.text("group"):
         key = await _in_own_group(visit, key)
-    own = [each for each in totals.counts if each.resource and each.counted_by == service]
-    own.sort(key=lambda each: each.resource != INBOUND)
+    own = [
+        rule_counts
+        for rule_counts in totals.counts
+        if rule_counts.resource and rule_counts.counted_by == service
+    ]
+    own.sort(key=lambda rule_counts: rule_counts.resource != INBOUND)
     resource = at.text("resource") or (own[0].resource if own and not at.text("rule") else "")
     figures, found = await _figures(visit, key, window, _CHART_POINTS, resource)
     if resource:
@@ -166,8 +174,8 @@ async def _fill(visit: PageVisit) -> None:
     else:
         busiest = max(figures, key=lambda e: (e.total.refused, e.total.passed), default=None)
         name = at.text("rule") or (busiest.id if busiest else "")
-        counts = [each for rule in figures if rule.id == name for each in rule.counts]
-    points = by_step(point for each in counts for point in each.points)
+        counts = [rule_counts for rule in figures if rule.id == name for rule_counts in rule.counts]
+    points = by_step(point for rule_counts in counts for point in rule_counts.points)
     charts = _charts(visit, points, found.step_ms, is_resource=bool(resource)) if points else []
     visit.show("charts", "rule_charts", charts, name)
     visit.show("rules", "rule_rows", figures[: limits.CONSOLE_ROWS_MAX], name, rules_url(key), own)
@@ -181,14 +189,14 @@ async def _in_own_group(visit: PageVisit, key: ServiceKey) -> ServiceKey:
     async def ask() -> list[ServiceKey]:
         registry = await visit.site.backend.cluster_client.registry(key.namespace)
         listed = await registry.services(key.service, timeout=limits.CONSOLE_TIMEOUT_MS / 2000)
-        return [each.key for each in listed if each.service == key.service]
+        return [service.key for service in listed if service.service == key.service]
 
     keys = await visit.call.queries.fetch(("groups", key), ask, fresh_s=_SOURCES_FRESH_S)
     if isinstance(keys, SsGovernError) or len(keys) != 1 or keys == [key]:
         return key
     if (reach := visit.reach()) is not None and not reach.matches(keys[0]):
         return key
-    has_rules = any(each.service == key.service for each in await _documents(visit, key))
+    has_rules = any(document.service == key.service for document in await _documents(visit, key))
     return key if has_rules else keys[0]
 
 
@@ -196,15 +204,15 @@ def _services(counts: Iterable[RuleCounts]) -> list[ServiceRow]:
     refused: dict[str, int] = {}
     rules: dict[str, set[str]] = {}
     resources: dict[str, set[str]] = {}
-    for each in (each for each in counts if each.resource != INBOUND):
-        service = each.counted_by if each.resource else each.service
-        refused[service] = refused.get(service, 0) + each.total.refused
-        (resources if each.resource else rules).setdefault(service, set()).add(
-            each.resource or each.rule
+    for rule_counts in (counted for counted in counts if counted.resource != INBOUND):
+        service = rule_counts.counted_by if rule_counts.resource else rule_counts.service
+        refused[service] = refused.get(service, 0) + rule_counts.total.refused
+        (resources if rule_counts.resource else rules).setdefault(service, set()).add(
+            rule_counts.resource or rule_counts.rule
         )
     return [
         ServiceRow(name, refused[name], len(rules.get(name, ())), len(resources.get(name, ())))
-        for name in sorted(refused, key=lambda each: (-refused[each], each))
+        for name in sorted(refused, key=lambda name: (-refused[name], name))
     ][: limits.CONSOLE_ROWS_MAX]
 
 
@@ -219,13 +227,13 @@ def _charts(
     }
     rates = {
         say(f"telemetry_count_{name}"): [
-            (each.time_ms, getattr(each, name) / seconds[each.time_ms]) for each in points
+            (point.time_ms, getattr(point, name) / seconds[point.time_ms]) for point in points
         ]
         for name in ("passed", "refused", "failed")[: 2 + is_resource]
     }
     charts = [axis.chart("decided", formats.RATES, rates)]
     if is_resource:
-        means = [(each.time_ms, each.mean_ms) for each in points if each.mean_ms is not None]
+        means = [(point.time_ms, point.mean_ms) for point in points if point.mean_ms is not None]
         charts.append(axis.chart("count_mean", formats.DURATIONS, {"": means}))
     return charts
 
@@ -236,17 +244,17 @@ async def _show_resources(
     from ssgovern.capabilities.telemetry.rule_figures import offers_for
 
     at, size = visit.address, limits.CONSOLE_PAGE
-    own = [each for each in own if at.text("q").casefold() in each.resource.casefold()]
+    own = [counts for counts in own if at.text("q").casefold() in counts.resource.casefold()]
     first, rows = at.number("first", max(len(own) - 1, 0)), []
-    for each in own[first : first + size]:
+    for counts in own[first : first + size]:
         links = []
-        for kind, service, suffix, fields in offers_for(each):
+        for kind, service, suffix, fields in offers_for(counts):
             ruled = key._replace(service=service)
             if may_publish(visit, ruled, kind):
                 texts = {f"set-{name}": text for name, text in fields.items()}
                 form = url(f"{rules_url(ruled)}/edit", kind=kind, rule="0", **texts)
                 links.append(OfferLink(kind, form, key.service + suffix))
-        rows.append((each, links))
+        rows.append((counts, links))
     items = sorted({link.item for _, links in rows for link in links})
     unread = [item for item in items if await _is_unread(visit, item)]
     visit.show("resources", "resources", rows, chosen, unread, first, size, len(own), has_more)
@@ -260,7 +268,9 @@ async def _is_unread(visit: PageVisit, item: str) -> bool:
         registry = await visit.site.backend.cluster_client.registry(visit.address.namespace)
         wait_s = limits.CONSOLE_TIMEOUT_MS / 2000
         found = await registry.configuration.followers(item, group=GROUP, timeout=wait_s)
-        return not found.unanswered and all(each.rejection for each in found.subscribers)
+        return not found.unanswered and all(
+            subscriber.rejection for subscriber in found.subscribers
+        )
 
     key = "sentinel-source", visit.address.namespace, item
     return await visit.call.queries.fetch(key, ask, fresh_s=_SOURCES_FRESH_S) is True

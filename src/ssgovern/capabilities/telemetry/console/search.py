@@ -35,10 +35,12 @@ async def _unregistered(site: Site, call: ConsoleCall, text: str) -> list[Search
     if not is_granted(call, "read"):
         return []
     wanted, summary = text.casefold(), site.summary
-    found = [each for each in await called_services(site, call) if wanted in each[1].casefold()]
+    found = [
+        service for service in await called_services(site, call) if wanted in service[1].casefold()
+    ]
     namespaces = {namespace for namespace, _ in found}
     registered = {(name, e.key.service) for name in namespaces for e in summary.of_namespace(name)}
-    unregistered = (each for each in found if each not in registered)
+    unregistered = (key for key in found if key not in registered)
     return [SearchHit(e[1], service_path(*e), namespace_label(e[0])) for e in unregistered]
 
 
@@ -58,11 +60,13 @@ async def _trace(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
             query = TraceQuery(namespace=namespace, trace_id=trace_id)
             trace = await ask(site.backend, call.who, query)
             if trace.spans or trace.logs:
-                first = min(trace.spans, key=lambda each: each.start_us, default=None)
+                first = min(trace.spans, key=lambda span: span.start_us, default=None)
                 label = namespace_label(namespace)
                 place = f"{first.name} · {label}" if first else label
                 return [SearchHit(trace_id, url(f"{HOME}/traces/{trace_id}", ns=namespace), place)]
-            missing = next((f"{each.id}: {each.reason}" for each in trace.missing), missing)
+            missing = next(
+                (f"{collector.id}: {collector.reason}" for collector in trace.missing), missing
+            )
         if missing:
             raise UnavailableError(missing)
         return []

@@ -80,8 +80,8 @@ async def fill(visit: PageVisit) -> None:
     around = TopologyQuery(**scope, around=key.service, top=_NEIGHBOURS_MAX)
     near = await visit.ask(around.focused(services=[key.service], is_whole=True))
     near.edges.sort(key=lambda e: graph.condition_of(e, at.bounds.of(e.callee)) == "ok")
-    callers = [each for each in near.edges if each.callee == key.service]
-    callees = [each for each in near.edges if each.caller == key.service]
+    callers = [edge for edge in near.edges if edge.callee == key.service]
+    callees = [edge for edge in near.edges if edge.caller == key.service]
     size = limits.CONSOLE_PAGE
     visit.show("neighbours", "neighbours", callers[:size], callees[:size])
     blind = [] if near.more else sorted((await subscriptions_of(visit, near))[0].unmeasured(near))
@@ -102,9 +102,9 @@ async def fill(visit: PageVisit) -> None:
     kind = service.calls.kind if service else "service"
     # The advice is about the present, so errors that have ended earlier in the range do not count.
     lately = (e for e in whole.series[0].points if e.time_ms + whole.step_ms > last_ms - _QUIET_MS)
-    is_failing = bounds.is_failing(total) and any(each.errors for each in lately)
+    is_failing = bounds.is_failing(total) and any(point.errors for point in lately)
     is_open = bounds.is_failing(total) and await _has_open_breaker(visit, key.service, window)
-    kinds = [each for each in ("limit", "breaker") if may_publish(visit, key, each)]
+    kinds = [rule_kind for rule_kind in ("limit", "breaker") if may_publish(visit, key, rule_kind)]
     worst = _worst_version(versions, bounds)
     what = key, kind, is_open, is_failing or is_open, bool(kinds)
     visit.show("advice", "advice", total, bounds, waits_for, worst, quiet_ms, rules, *what)
@@ -114,7 +114,7 @@ async def fill(visit: PageVisit) -> None:
 
     # Calls are not counted by instance and route, or by instance and caller.
     is_narrowed = bool(at.text("route") or at.text("caller"))
-    splits = [each for each in SPLITS if each != "instance" or not is_narrowed]
+    splits = [dimension for dimension in SPLITS if dimension != "instance" or not is_narrowed]
     instances = (
         []
         if is_narrowed
@@ -182,8 +182,8 @@ async def _has_open_breaker(visit: PageVisit, service: str, window: TimeWindow) 
     end = window._replace(since_ms=window.until_ms - _QUIET_MS)
     query = RuntimesQuery(**visit.scope(end), name="process.breakers.open")
     found = await visit.ask(query.focused(is_whole=True, label=f"service={service}"))
-    samples = (sample for each in found.runtimes for sample in each.samples)
-    return any(each.value and each.labels == f"service={service}" for each in samples)
+    samples = (sample for runtime in found.runtimes for sample in runtime.samples)
+    return any(sample.value and sample.labels == f"service={service}" for sample in samples)
 
 
 def _worst_version(versions: Sequence[NamedCalls], bounds: CallBounds) -> str:
@@ -193,7 +193,7 @@ def _worst_version(versions: Sequence[NamedCalls], bounds: CallBounds) -> str:
     Otherwise return "".
     """
     by_health = {
-        graph.condition_of(each, bounds) == "ok": each.name for each in versions if each.name
+        graph.condition_of(calls, bounds) == "ok": calls.name for calls in versions if calls.name
     }
     return by_health[False] if len(by_health) == 2 else ""
 
@@ -201,8 +201,8 @@ def _worst_version(versions: Sequence[NamedCalls], bounds: CallBounds) -> str:
 def _charts(axis: TimeAxis, found: CallSeriesList, *, is_split: bool) -> list[LineChart]:
     def lines(value: Callable[[CallPoint], float]) -> dict[str, Points]:
         return {
-            each.name: [(point.time_ms, value(point)) for point in each.points]
-            for each in found.series
+            series.name: [(point.time_ms, value(point)) for point in series.points]
+            for series in found.series
         }
 
     latency = lines(lambda point: point.p99_ms)
@@ -233,8 +233,8 @@ async def _refused(visit: PageVisit, service: str, window: TimeWindow) -> Points
     found = await visit.ask(
         RuleCountsQuery(**visit.scope(window), service=service, points=query.points, top=50)
     )
-    for each in found.counts:
-        if each.source != "sdk" and each.service == service and each.resource != INBOUND:
-            for time_ms, _, refused, *_ in each.points if each.total.refused else ():
+    for counts in found.counts:
+        if counts.source != "sdk" and counts.service == service and counts.resource != INBOUND:
+            for time_ms, _, refused, *_ in counts.points if counts.total.refused else ():
                 rates[time_ms] = rates.get(time_ms, 0) + 1000 * refused / found.step_ms
     return sorted(rates.items())

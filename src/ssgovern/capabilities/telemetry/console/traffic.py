@@ -34,7 +34,7 @@ async def whole_traffic(visits: Sequence[PageVisit]) -> Traffic | None:
     queries = {e: CallSeriesQuery(**e.scope(window)).focused(is_counting=True) for e in visits}
     for found in await of_each(visits, lambda visit: visit.ask(queries[visit])):
         step_ms = max(step_ms, found.step_ms)
-        for point in (point for each in found.series for point in each.points):
+        for point in (point for series in found.series for point in series.points):
             calls[point.time_ms] += point.calls
             errors[point.time_ms] += point.errors
             rates[point.time_ms] = rates.get(point.time_ms, 0) + point.rate
@@ -42,7 +42,7 @@ async def whole_traffic(visits: Sequence[PageVisit]) -> Traffic | None:
     if not times:
         return None
     lately = [ms for ms in times if ms >= window.until_ms - _LATELY_MS]
-    count, failed = (sum(each[ms] for ms in lately) for each in (calls, errors))
+    count, failed = (sum(counter[ms] for ms in lately) for counter in (calls, errors))
     # A system that has just started has not had a whole minute of calls.
     length_ms = min(_LATELY_MS, window.until_ms - times[0])
     axis = TimeAxis(window, step_ms)

@@ -256,7 +256,9 @@ def init(
         else:
             operator, token_id = folders.founding_files(now, leave_nacos or "")
             kv_group = "consul"
-        seata, sentinel = (",".join(_listed(each)) for each in (seata_networks, sentinel_networks))
+        seata, sentinel = (
+            ",".join(_listed(networks)) for networks in (seata_networks, sentinel_networks)
+        )
         served = _ports(ports, seata=seata, sentinel=sentinel)
         if leave_nacos:
             served.setdefault("nacos", _PORTS["nacos"])
@@ -344,7 +346,9 @@ def _addresses(texts: Sequence[str]) -> list[Address]:
             raise click.UsageError(f"{text!r} is not HOST or HOST:PORT. {error}") from None
         if is_any(address.host) or not 0 < address.port < 65535:
             raise click.UsageError(f"nobody can dial {text}: name the machine's address")
-        if any(each.host == address.host and abs(each.port - address.port) < 2 for each in found):
+        if any(
+            other.host == address.host and abs(other.port - address.port) < 2 for other in found
+        ):
             raise click.UsageError(f"{text} is taken: each node needs its port and the next one")
         found.append(address)
     return found
@@ -363,7 +367,7 @@ def _release(text: str) -> tuple[str, str]:
 
 def _ports(text: str, **networks: str) -> dict[str, int]:
     ports = {}
-    for name, _, port in (each.partition("=") for each in _listed(text.lower())):
+    for name, _, port in (pair.partition("=") for pair in _listed(text.lower())):
         if name not in _PORTS or (port and not (port.isdecimal() and 0 < int(port) < 65536)):
             raise click.UsageError(f"--ports: expected NAME or NAME=PORT, of {', '.join(_PORTS)}")
         ports[name] = int(port or _PORTS[name])
@@ -446,7 +450,7 @@ def _write(
     try:
         out.mkdir(mode=0o700, parents=True, exist_ok=True)
         for place, folder in (
-            {out / name: each for name, each in made.items()} | {**volumes}
+            {out / name: files for name, files in made.items()} | {**volumes}
         ).items():
             place.mkdir(mode=0o700, exist_ok=place in volumes)
             # The command is often run in a checkout, from which secrets must not be committed.

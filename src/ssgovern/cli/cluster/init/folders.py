@@ -141,9 +141,9 @@ def node_folder(
     """Return the files of one of `nodes`. `candidates` is empty if the cluster exists already."""
     host = node.address.host
     listen = host if is_loopback(host) else _any_host(nodes)
-    others = [each for each in nodes if each.address != node.address]
+    others = [other for other in nodes if other.address != node.address]
     # Nodes that share a host, as in a trial, cannot share its ports.
-    shift = _PORT_STEP * sum(each.address.host == host and each.id < node.id for each in others)
+    shift = _PORT_STEP * sum(other.address.host == host and other.id < node.id for other in others)
     settings: dict[str, str | int | None] = {
         "data_dir": "./data",
         "node.id": node.id,

@@ -43,16 +43,16 @@ async def products(_request: Request) -> Response:
 
 
 async def product(request: Request) -> Response:
-    for each in PRODUCTS:
-        if each["id"] == request.path_params["id"]:
-            return JSONResponse(each)
+    for article in PRODUCTS:
+        if article["id"] == request.path_params["id"]:
+            return JSONResponse(article)
     return JSONResponse({"error": "no such product"}, 404)
 
 
 def sold(_request: Request) -> Response:
     with database("catalog") as db:
         taken = dict(db.execute("select product, ? - items from stock", (STOCK,)))
-    cents = sum(each["cents"] * taken[each["id"]] for each in PRODUCTS)
+    cents = sum(article["cents"] * taken[article["id"]] for article in PRODUCTS)
     return JSONResponse({"items": sum(taken.values()), "cents": cents})
 
 
@@ -60,7 +60,7 @@ def sold(_request: Request) -> Response:
 async def lifespan(_app: Starlette) -> AsyncIterator[None]:
     with database("catalog") as db:
         db.execute("create table if not exists stock (product primary key, items)")
-        rows = [(each["id"], STOCK) for each in PRODUCTS]
+        rows = [(article["id"], STOCK) for article in PRODUCTS]
         db.executemany("insert or ignore into stock values (?, ?)", rows)
     async with registry:
         yield

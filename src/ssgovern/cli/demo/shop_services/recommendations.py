@@ -27,7 +27,7 @@ async def recommendations(request: Request) -> Response:
     products = catalog.raise_for_status().json()["products"]
     if VERSION == "v2":
         # The bug: no product has a rating.
-        return JSONResponse(sorted(products, key=lambda each: -each["rating"])[:2])
+        return JSONResponse(sorted(products, key=lambda product: -product["rating"])[:2])
     return JSONResponse(random.sample(products, 2))
 
 

@@ -86,8 +86,8 @@ class NacosHoldings:
         instances = _instances_of(wanted, session.id)
         if not session.is_open:
             return
-        for each in instances.values():
-            session.client = session.client.named(application_of(key.service, each.metadata))
+        for instance in instances.values():
+            session.client = session.client.named(application_of(key.service, instance.metadata))
         holder = self._holders.get(session)
         if holder is None:
             holder = self._holders[session] = _Holder(self._context, session)
@@ -106,8 +106,8 @@ class NacosHoldings:
             # instance before it reconnected. Remove that registration too.
             address = document.address_in(instance)
             self._context.access.check(caller.principal, "register", *key)
-            for each in await self._naming.instances_at(key, address):
-                await _take_over(self._context, session, caller, key, each)
+            for member in await self._naming.instances_at(key, address):
+                await _take_over(self._context, session, caller, key, member)
         await self.replace(session, caller, key, ())
 
     def on_closed(self, session: NacosSession) -> None:
@@ -176,17 +176,25 @@ class _Holder:
             published = self.services[key] = _Published(caller)
         async with published.lock:
             published.caller = caller
-            gone = [each for each in published.instances if each not in instances]
+            gone = [
+                instance_id for instance_id in published.instances if instance_id not in instances
+            ]
             new = list(instances.values())
             if len(new) > 1:
                 # Dubbo resends its whole batch for each instance that it adds, so skip the
                 # unchanged instances.
-                new = [each for each in new if published.instances.get(each.id) != _encoded(each)]
+                new = [
+                    instance
+                    for instance in new
+                    if published.instances.get(instance.id) != _encoded(instance)
+                ]
             try:
                 if new:
-                    await write_all([partial(self._add, key, each) for each in new])
+                    await write_all([partial(self._add, key, instance) for instance in new])
                 if gone:
-                    await write_all([partial(self._remove, key, each) for each in gone])
+                    await write_all(
+                        [partial(self._remove, key, instance_id) for instance_id in gone]
+                    )
             except SsGovernError:
                 self.on_write_failed()
                 raise
@@ -218,7 +226,9 @@ class _Holder:
     async def _clear(self, key: ServiceKey) -> None:
         published = self.services[key]
         async with published.lock:
-            await write_all([partial(self._remove, key, each) for each in published.instances])
+            await write_all(
+                [partial(self._remove, key, instance_id) for instance_id in published.instances]
+            )
 
     def _forget_empty(self) -> None:
         for key, published in list(self.services.items()):
@@ -233,9 +243,9 @@ class _Holder:
 
     def leases(self) -> Iterator[LeaseName]:
         for key, published in list(self.services.items()):
-            for each, encoded in list(published.instances.items()):
+            for instance_id, encoded in list(published.instances.items()):
                 if encoded != _IN_DOUBT:
-                    yield LeaseName(key, each, self._session.id)
+                    yield LeaseName(key, instance_id, self._session.id)
 
     def removals(self) -> list[Write]:
         return [partial(self._clear, key) for key in self.services]

@@ -71,7 +71,7 @@ class ClientMoves:
 
     async def _move_in_one_round(self, count: int) -> None:
         before_s = self._loop.time() - _ROUND_S
-        self._moved_s = {each: at_s for each, at_s in self._moved_s.items() if at_s > before_s}
+        self._moved_s = {client: at_s for client, at_s in self._moved_s.items() if at_s > before_s}
         count = min(count, int(REBALANCED_PER_S * _ROUND_S))
         if not count:
             await asyncio.sleep(_ROUND_S)
@@ -102,7 +102,9 @@ class ClientMoves:
         port.stop_accepting()
         self._movable.clear()
         # These clients go first, because a slow reconnection can harm them.
-        staying = deque(sorted(self._sessions, key=lambda each: not each.may_reconnect_twice))
+        staying = deque(
+            sorted(self._sessions, key=lambda nacos_session: not nacos_session.may_reconnect_twice)
+        )
         switching: deque[list[NacosSession]] = deque([] for _ in range(_SWITCH_STEPS))
         end_s = self._loop.time() + limits.NACOS_HAND_OVER_MS / 1000.0
         while self._sessions and (staying or any(switching)):

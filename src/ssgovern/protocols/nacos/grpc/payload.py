@@ -83,7 +83,7 @@ def open_envelope(message: bytes) -> tuple[str, bytes, str, dict[str, str]]:
     """Return the fields of a `Payload`, with the body still encoded. Raises DecodeError."""
     decoded = _PAYLOAD.FromString(message)
     metadata = decoded.metadata
-    headers = {each.name.lower(): each.value for each in metadata.headers[:]}
+    headers = {header.name.lower(): header.value for header in metadata.headers[:]}
     return metadata.type, decoded.body.value, metadata.client_ip, headers
 
 

@@ -214,8 +214,8 @@ class GrpcRequests:
             named = [payload.body] if payload.type == "ConfigQueryRequest" else []
             if payload.type == "ConfigBatchListenRequest":
                 named = payload.body.each("configListenContexts", limits.NACOS_SUBSCRIPTIONS_MAX)
-            for each in named if session.is_open else ():
-                self._parts.items.on_refused(session.client, self._item(each).key, error)
+            for fields in named if session.is_open else ():
+                self._parts.items.on_refused(session.client, self._item(fields).key, error)
 
     def _success(self, type_: str, request_id: str, members: bytes) -> bytes:
         self._context.count(_SUCCESS)
@@ -337,13 +337,13 @@ class GrpcRequests:
         session, caller, body = request
         session.attention.on_listened()
         listed = body.each("configListenContexts", limits.NACOS_SUBSCRIPTIONS_MAX)
-        known = {self._item(each): each.text("md5") for each in listed}
+        known = {self._item(fields): fields.text("md5") for fields in listed}
         changed = []
         if body.flag("listen", default=True):
             changed = await self._subscriptions.listen(session, caller, known)
         else:
             self._subscriptions.stop_listening(session, known)
-        return _members({"changedConfigs": [item_fields(each) for each in changed]})
+        return _members({"changedConfigs": [item_fields(key) for key in changed]})
 
 
 def _content_members(version: ConfigVersion) -> bytes:

@@ -99,7 +99,7 @@ class GrpcPort:
     def inattentive(self) -> Iterator[RefusedClient]:
         """Yield the connected clients that have stopped listening, for `doctor`."""
         now_s = self.loop.time()
-        for session in (each.session for each in self.connections):
+        for session in (connection.session for connection in self.connections):
             if session is not None and (reason := session.attention.lapse(now_s)):
                 yield RefusedClient(
                     port="nacos",
@@ -129,7 +129,7 @@ class GrpcPort:
     async def _await_end_of_outage(self) -> None:
         loads = self.context.loads
         others = await loads.serving(self.context.name, loads.peers())
-        have_all_started = all(each.ready_ms < _TOGETHER_MS for each in others)
+        have_all_started = all(load.ready_ms < _TOGETHER_MS for load in others)
         while have_all_started and self.may_be_slow:
             await asyncio.sleep(1.0)
         self.is_after_outage = False
@@ -139,7 +139,9 @@ class GrpcPort:
         end_s = self.loop.time() + nacos_limits.NACOS_HAND_OVER_MS / 1000.0
         await self.moves.hand_over(served)
         end_s = min(end_s, self.loop.time() + nacos_limits.NACOS_PYTHON_MOVE_MS / 1000.0)
-        while self.loop.time() < end_s and any(each.is_leaving for each in self.connections):
+        while self.loop.time() < end_s and any(
+            connection.is_leaving for connection in self.connections
+        ):
             await asyncio.sleep(_QUIET_S)
 
     async def _sweep(self) -> None:
@@ -147,7 +149,11 @@ class GrpcPort:
             # A push that is sent during a round is not overdue before the next one.
             round_s = nacos_limits.NACOS_ACKNOWLEDGE_MS / 1000.0
             idle_since_s = self.loop.time() + round_s - nacos_limits.NACOS_IDLE_MS / 1000.0
-            watched = [each for each in self.connections if each.needs_timer(idle_since_s)]
+            watched = [
+                grpc_connection
+                for grpc_connection in self.connections
+                if grpc_connection.needs_timer(idle_since_s)
+            ]
             for _ in range(_SWEEPS_PER_ROUND):
                 await asyncio.sleep(round_s / _SWEEPS_PER_ROUND)
                 now_s = self.loop.time()
@@ -439,7 +445,7 @@ class GrpcConnection(TcpConnection):
         if len(repr(body.values)) + len(payload.client_ip) > limits.INSTANCE_BYTES_SMALL:
             raise RemoteProtocolError("the setup request is too long")
         # Java clients add the prefix `app_` to the labels that the application sets.
-        labels = {name.removeprefix("app_"): each for name, each in body.pairs("labels").items()}
+        labels = {name.removeprefix("app_"): value for name, value in body.pairs("labels").items()}
         app = labels.get("AppName", "")
         identity = identity_of(self.address, payload.client_ip, app, labels)
         client = listening_client(self._id, self.address, app, identity)
@@ -471,7 +477,8 @@ class GrpcConnection(TcpConnection):
         grpc = self._grpc
         until_s = grpc.loop.time() + nacos_limits.NACOS_PYTHON_SETUP_MS_MAX / 1000.0
         while grpc.loop.time() < until_s and any(
-            each is not self and each.is_busy for each in grpc.of_python.get(self.address, ())
+            connection is not self and connection.is_busy
+            for connection in grpc.of_python.get(self.address, ())
         ):
             await asyncio.sleep(_QUIET_S)
         if self.session is not None:

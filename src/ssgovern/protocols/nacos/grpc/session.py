@@ -133,6 +133,8 @@ class NacosSession:
         if not self._by_id:
             return
         before_s = now_s - limits.NACOS_ACKNOWLEDGE_MS / 1000.0
-        for each in [each for each in self._by_id.values() if each.sent_s <= before_s]:
-            self.forget(each.topic)
-            self.push(each.topic, each.successor or each.push, now_s)
+        for request in [
+            in_flight for in_flight in self._by_id.values() if in_flight.sent_s <= before_s
+        ]:
+            self.forget(request.topic)
+            self.push(request.topic, request.successor or request.push, now_s)

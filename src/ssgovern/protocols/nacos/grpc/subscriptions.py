@@ -223,8 +223,12 @@ class NacosSubscriptions:
 
     def subscribers(self, key: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
         """Yield the clients that subscribe to a service."""
-        selections = (each for name, each in self._selected.items() if name.service.key == key)
-        for client in (session.client for each in selections for session in each.sessions):
+        selections = (
+            selection for name, selection in self._selected.items() if name.service.key == key
+        )
+        for client in (
+            session.client for selection in selections for session in selection.sessions
+        ):
             yield applied_pb2.ServiceSubscriber(
                 session_id=client.id,
                 client_name=client.name,
@@ -244,8 +248,8 @@ class NacosSubscriptions:
             yield PortReader(client.application, client.address, client.stated_address, topics)
 
     def _topics_of(self, session: NacosSession) -> list[ServiceKey]:
-        items = (ItemCopy.topic(each.key) for each in self._items.get(session, ()))
-        return [*(each.service.key for each in self._services.get(session, ())), *items]
+        items = (ItemCopy.topic(key.key) for key in self._items.get(session, ()))
+        return [*(service.service.key for service in self._services.get(session, ())), *items]
 
     def _make_due(self, selection: ServiceSelection, *_change: object) -> None:
         self._due[selection] = None
@@ -399,7 +403,9 @@ class NacosSubscriptions:
 
     def _keep_room(self, session: NacosSession) -> None:
         """Keep a client's topics, or the request that it repeats on its return would evict one."""
-        observed = [each.copy.topic.observers for each in self._items.get(session, {}).values()]
+        observed = [
+            listened.copy.topic.observers for listened in self._items.get(session, {}).values()
+        ]
         observed += (self._selected[e].followed.observers for e in self._services.get(session, ()))
 
         def keep() -> None:
@@ -426,8 +432,12 @@ class NacosSubscriptions:
         That happens when the node's own subscription to the service has failed. The clients then
         reconnect and subscribe again.
         """
-        failed = [each for each in self._selected.values() if each.followed.watch.error is not None]
-        for session in [session for each in failed for session in each.sessions]:
+        failed = [
+            selection
+            for selection in self._selected.values()
+            if selection.followed.watch.error is not None
+        ]
+        for session in [session for selection in failed for session in selection.sessions]:
             session.close()
 
 

@@ -74,7 +74,7 @@ def _page_of[T](call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], 
 
 
 def _words(text: str) -> set[str]:
-    return {each.strip() for each in text.split(",")} - {""}
+    return {part.strip() for part in text.split(",")} - {""}
 
 
 def _has_attributes(version: ConfigVersion, fields: Fields) -> bool:
@@ -112,16 +112,18 @@ async def listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
     named = [our_group(groups)]
     if "*" in groups:
         existing = await configuration.groups(timeout=_TIMEOUT_S)
-        named = [each for each in existing if matches(groups, their_group(each))]
+        named = [candidate for candidate in existing if matches(groups, their_group(candidate))]
     found = []
     for group in named:
         prefix = pattern.partition("*")[0]
-        for each in await configuration.items(prefix, group=group, timeout=_TIMEOUT_S):
-            key = ServiceKey(namespace, group, each.name)
-            is_wanted = matches(pattern, each.name) and _has_attributes(each.version, fields)
+        for config_item in await configuration.items(prefix, group=group, timeout=_TIMEOUT_S):
+            key = ServiceKey(namespace, group, config_item.name)
+            is_wanted = matches(pattern, config_item.name) and _has_attributes(
+                config_item.version, fields
+            )
             if is_wanted and is_shown(call, key, pattern):
                 item = SpelledKey(key, call.written_namespace, their_group(group))
-                found.append((item, each.version))
+                found.append((item, config_item.version))
     return found
 
 
@@ -143,7 +145,7 @@ async def search(call: NacosCall) -> Response:
 
 async def names(call: NacosCall) -> Response:
     """Return a namespace's items without their contents."""
-    return call.json([_described(call, *each) for each in await listed(call)])
+    return call.json([_described(call, *entry) for entry in await listed(call)])
 
 
 async def details(call: NacosCall) -> Response:
@@ -204,13 +206,15 @@ async def history(call: NacosCall) -> Response:
     if number := call.fields.whole("nid", 0):
         return call.json(_entry(call, item, await items.read(call.caller, item.key, number)))
     head, page = _page_of(call, await items.history(call.caller, item.key))
-    return call.json({**head, "pageItems": [_entry(call, item, each) for each in page]})
+    return call.json({**head, "pageItems": [_entry(call, item, version) for version in page]})
 
 
 async def previous(call: NacosCall) -> Response:
     """Return an item's second newest version, not counting trial versions."""
     item, items = call.item(), call.parts.items
-    versions = [each for each in await items.history(call.caller, item.key) if not each.audience]
+    versions = [
+        version for version in await items.history(call.caller, item.key) if not version.audience
+    ]
     if len(versions) < 2:
         raise NotFoundError(f"{item.key.service} has no earlier version", name=item.key.service)
     return call.json(

@@ -160,9 +160,9 @@ async def services(call: NacosCall) -> Response:
         raise unsupported("withInstances", "read each service's catalog/instances")
     group, name = fields.text("groupNameParam"), fields.text("serviceNameParam")
     keys = [
-        each
-        for each in await naming.readable(call.caller, call.namespace, "")
-        if group in their_group(each.group) and name in each.service
+        service_key
+        for service_key in await naming.readable(call.caller, call.namespace, "")
+        if group in their_group(service_key.group) and name in service_key.service
     ]
     rows = []
     usual = 100 if call.version == 3 else 20
@@ -203,8 +203,8 @@ async def subscribers(call: NacosCall) -> Response:
         raise UnavailableError(f"node {found.unanswered[0]} did not list its subscribers")
     # As in Nacos, clients with the same address and application count as one.
     clients = dict.fromkeys(
-        (each.stated_address or each.address, app_in(each.client_name))
-        for each in found.subscribers
+        (subscriber.stated_address or subscriber.address, app_in(subscriber.client_name))
+        for subscriber in found.subscribers
     )
     rows = [
         {

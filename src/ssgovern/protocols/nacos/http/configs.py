@@ -191,7 +191,7 @@ async def listen(call: NacosCall) -> Response:
 
     try:
         excess = await open_readable(parts.items, caller, client, known, add)
-        call.request.topics = [ItemCopy.topic(each.key) for each in opened]
+        call.request.topics = [ItemCopy.topic(key.key) for key in opened]
         changed = await compare(opened)
         if excess is not None and not changed:
             # The client polls again, at its next node. Each poll reports the other items' changes.
@@ -209,7 +209,7 @@ async def listen(call: NacosCall) -> Response:
             copy.topic.observers.pop(woken.set, None)
             parts.items.followers.remove_later(client, copy.key)
     lines = (
-        _WORD.join(filter(None, (each.key.service, each.group, each.namespace))) + _LINE
-        for each in changed
+        _WORD.join(filter(None, (key.key.service, key.group, key.namespace))) + _LINE
+        for key in changed
     )
     return text_response(quote("".join(lines), safe=""))._replace(headers=_NO_CACHE)

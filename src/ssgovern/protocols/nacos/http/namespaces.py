@@ -40,7 +40,7 @@ def _may(call: NacosCall, action: str, namespace: str) -> bool:
         reach = call.parts.context.access.reach(call.caller.principal, action, namespace=namespace)
     except PermissionDeniedError:
         return False
-    return reach is None or any(matches(each.namespace, namespace) for each in reach.patterns)
+    return reach is None or any(matches(key.namespace, namespace) for key in reach.patterns)
 
 
 def _may_see(call: NacosCall, id_: str) -> bool:
@@ -51,9 +51,13 @@ async def _visible(call: NacosCall) -> list[str]:
     """Return the ids of the created namespaces that the caller may see, after "" for `public`."""
     names = call.parts.names
     centre = await _as_node(call).configuration(names.public)
-    created = [each.name for each in await centre.items(group=NAMESPACES_GROUP, timeout=_TIMEOUT_S)]
+    created = [item.name for item in await centre.items(group=NAMESPACES_GROUP, timeout=_TIMEOUT_S)]
     # The console can name `public` itself, which Nacos lists only once.
-    return [each for each in ("", *created) if each != names.public and _may_see(call, each)]
+    return [
+        namespace
+        for namespace in ("", *created)
+        if namespace != names.public and _may_see(call, namespace)
+    ]
 
 
 async def _exists(call: NacosCall, id_: str) -> bool:
@@ -77,7 +81,7 @@ async def _described(call: NacosCall, id_: str) -> dict[str, object]:
         for group in await centre.groups(timeout=_TIMEOUT_S):
             items = await centre.items(group=group, timeout=_TIMEOUT_S)
             items_shown += sum(
-                is_shown(call, ServiceKey(namespace, group, each.name)) for each in items
+                is_shown(call, ServiceKey(namespace, group, item.name)) for item in items
             )
     return {
         "namespace": id_ or (PUBLIC if call.version == 3 else ""),
@@ -96,7 +100,7 @@ async def listing(call: NacosCall) -> Response:
         return await one(call)
     if call.version == 1 and fields.flag("checkNamespaceIdExist", default=False):
         return call.json(await _exists(call, fields.text("customNamespaceId")))
-    rows = [await _described(call, each) for each in await _visible(call)]
+    rows = [await _described(call, namespace) for namespace in await _visible(call)]
     return call.json({"code": 200, "message": None, "data": rows} if call.version == 1 else rows)
 
 

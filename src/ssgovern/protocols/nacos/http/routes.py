@@ -147,7 +147,7 @@ CONSOLE_ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
 A tool with that prefix in its address therefore finds Nacos 2, which spells `public` as "".
 """
 _OF_USERS = (
-    *(f"/nacos/v1/auth/{each}" for each in ("users", "roles", "permissions")),
+    *(f"/nacos/v1/auth/{resource}" for resource in ("users", "roles", "permissions")),
     *(f"/v3/auth/{e}{end}" for e in ("user", "role", "permission") for end in ("", "/list")),
 )
 _LOG_IN = ("v1/auth/login", "v1/auth/users/login", "v3/auth/user/login")

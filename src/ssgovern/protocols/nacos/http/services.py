@@ -117,12 +117,12 @@ async def change_metadata(call: NacosCall) -> Response:
         change = native_pb2.InstanceChange(metadata_remove=list(pairs))
     UPDATE.check(parts.context.actor(call.caller), key)
     updated = []
-    for each in (await parts.context.service_cache.read(key)).messages():
-        if not addresses or (each.host, each.port) in addresses:
-            await parts.naming.change_one(call.caller, key, each, lambda _: change)
-            kind = "ephemeral" if document.is_ephemeral(each) else "persist"
-            address = f"{document.ip_of(each)}:{each.port}"
-            updated.append(f"{address}:unknown:{document.cluster_of(each)}:{kind}")
+    for member in (await parts.context.service_cache.read(key)).messages():
+        if not addresses or (member.host, member.port) in addresses:
+            await parts.naming.change_one(call.caller, key, member, lambda _: change)
+            kind = "ephemeral" if document.is_ephemeral(member) else "persist"
+            address = f"{document.ip_of(member)}:{member.port}"
+            updated.append(f"{address}:unknown:{document.cluster_of(member)}:{kind}")
     return call.json({"updated": updated})
 
 
@@ -160,12 +160,12 @@ async def all_instances(call: NacosCall) -> Response:
     size = call.fields.whole("pageSize", 20)
     start = max(call.fields.whole("pageNo", 1) - 1, 0) * size
     found = (await call.parts.naming.copy_of(call.caller, service.key)).messages()
-    found = [each for each in found if cluster in ("", document.cluster_of(each))]
+    found = [member for member in found if cluster in ("", document.cluster_of(member))]
     if call.version == 3:
         if call.fields.flag("healthyOnly", default=False):
             found = list(filter(document.is_healthy, found))
-        return call.json([document.write_instance(service, each) for each in found])
-    page = [document.write_instance(service, each) for each in found[start : start + size]]
+        return call.json([document.write_instance(service, member) for member in found])
+    page = [document.write_instance(service, member) for member in found[start : start + size]]
     return call.json({"count": len(found), "list": page})
 
 

@@ -107,7 +107,7 @@ async def _unpacked(call: NacosCall, archive: Archive) -> list[tuple[SpelledKey,
     found, size_bytes = [], 0
     paths: dict[ServiceKey, str] = {}
     lines = archive.text_if_present(METADATA_V1).splitlines()
-    apps = {key: app for key, _, app in (each.partition("=") for each in lines)}
+    apps = {key: app for key, _, app in (line.partition("=") for line in lines)}
     # As in Nacos, the newer metadata file decides which files are items.
     has_metadata = bool(archive.text_if_present(METADATA))
     for packed in archive.listing.items:

@@ -184,7 +184,7 @@ class Bulkhead:
     def usage(self) -> tuple[int, int, int]:
         """Return the places in use, the waiting calls, and the lowest limit of any key."""
         every = self._places.values()
-        lowest = min((each.limit for each in every), default=self._bounded(ADAPTIVE_START))
+        lowest = min((places.limit for places in every), default=self._bounded(ADAPTIVE_START))
         return sum(p.in_use for p in every), sum(len(p.queue) for p in every), int(lowest)
 
     def take(self, key: str, now_s: float) -> Ticket | float | None:

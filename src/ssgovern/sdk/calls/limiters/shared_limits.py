@@ -175,7 +175,7 @@ class SharedLimits:
     async def _report_while_active(self) -> None:
         while True:
             with self.lock:
-                self._active = {n: each for n, each in self._active.items() if each.is_active}
+                self._active = {n: bucket for n, bucket in self._active.items() if bucket.is_active}
                 self._is_reporting = bool(self._active)
                 if not self._active:
                     return

@@ -117,19 +117,21 @@ def state_of(
     ]
     shut = {(e.service, e.subject) for e in opened if e.level == "instance" and e.probe_in_s}
     called = (
-        CalledInstance(target.name, each.id, version_of(each.instance), is_ejected, waiting)
+        CalledInstance(target.name, upstream.id, version_of(upstream.instance), is_ejected, waiting)
         for target in by_name
         if not _is_host(target)
-        for each in target.upstreams.values()
-        for is_ejected, waiting in [((target.name, each.id) in shut, each.in_flight - each.streams)]
+        for upstream in target.upstreams.values()
+        for is_ejected, waiting in [
+            ((target.name, upstream.id) in shut, upstream.in_flight - upstream.streams)
+        ]
         if is_ejected or waiting > 0
     )
     subjects: list[CallTarget | ServiceGuard] = [*by_name, *guards]
     return GovernorState(
         services=tuple(target.name for target in by_name if not _is_host(target)),
         external_hosts=tuple(target.name for target in by_name if _is_host(target)),
-        open_breakers=tuple(each for each in opened if each.level != "instance"),
-        ejected=tuple(each for each in opened if each.level == "instance"),
+        open_breakers=tuple(breaker for breaker in opened if breaker.level != "instance"),
+        ejected=tuple(breaker for breaker in opened if breaker.level == "instance"),
         limits=tuple(
             LimitUsage(
                 subject.name,

@@ -107,7 +107,7 @@ class UpstreamPool:
     ) -> None:
         self.upstreams = upstreams
         self._random = rng.random
-        self._weights = [each.instance.weight for each in upstreams]
+        self._weights = [member.instance.weight for member in upstreams]
         self.fresh_until_s = inf
         """The time at which the weights must be recomputed; infinite unless an instance warms up.
         """
@@ -201,7 +201,7 @@ class ZonedPool:
         self.fresh_until_s = self._everywhere.fresh_until_s
         self.pick = self._everywhere.pick
         if zone and balance.near == "zone":
-            near = [each for each in upstreams if each.instance.zone == zone]
+            near = [upstream for upstream in upstreams if upstream.instance.zone == zone]
             if NEAR_INSTANCES_MIN <= len(near) < len(upstreams):
                 self._near = UpstreamPool(near, balance, now_s, rng)
                 self._spill_calls = spill_calls

@@ -32,8 +32,8 @@ SERVING: WeakSet[Serving] = WeakSet()
 
 async def wait_for_lane_rules() -> None:
     """Wait until a process that has just started knows the lanes' `members`."""
-    for each in list(SERVING):
-        await each.wait_for_rules()
+    for governor in list(SERVING):
+        await governor.wait_for_rules()
 
 
 def own_lanes(registered: Collection[Instance], *, is_simulated: bool) -> list[str] | None:
@@ -43,11 +43,11 @@ def own_lanes(registered: Collection[Instance], *, is_simulated: bool) -> list[s
     `govern` or `ss-govern run`. A simulated process shares neither with the real one.
     """
     governors = [] if is_simulated else list(SERVING)
-    rules = [rule for each in governors for rule in each.lane_rules()]
+    rules = [rule for governor in governors for rule in governor.lane_rules()]
     if registered:
         return _common_lanes(map(labels_of, registered), rules)
     of_run = {} if is_simulated else dict(parse_qsl(os.environ.get(RUN_LABELS_VARIABLE, "")))
-    served = [{**labels, **of_run} for each in governors for labels in each.served_labels()]
+    served = [{**labels, **of_run} for governor in governors for labels in governor.served_labels()]
     return _common_lanes(served or [of_run], rules) if served or of_run else None
 
 

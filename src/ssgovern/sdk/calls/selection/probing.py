@@ -61,8 +61,8 @@ async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
 def _probed(target: CallTarget, circuit: Circuit) -> Upstream | None:
     if circuit.group.rule.level == "instance":
         return target.upstreams.get(circuit.key)
-    web = for_http([each.instance for each in target.upstreams.values()])
-    available = [target.upstreams[each.id] for each in web if each.available]
+    web = for_http([upstream.instance for upstream in target.upstreams.values()])
+    available = [target.upstreams[instance.id] for instance in web if instance.available]
     return target.runtime.rng.choice(available) if available else None
 
 

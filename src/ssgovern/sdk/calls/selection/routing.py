@@ -45,7 +45,7 @@ class LaneMap:
         upstreams = list(upstreams)
         lanes = with_paused(lanes, (upstream.instance for upstream in upstreams))
         self._shared = {lane.name for lane in lanes if lane.draws_share}
-        self._callable = [each for each in upstreams if lacks_only_health(each.instance)]
+        self._callable = [member for member in upstreams if lacks_only_health(member.instance)]
         self._labels = {lane.name: dict(lane.members) for lane in lanes}
         self.strict = {lane.name: lane for lane in lanes if lane.otherwise == "fail"}
         """The lanes whose calls no other instance may receive."""
@@ -59,12 +59,14 @@ class LaneMap:
                 self.members.setdefault(name, []).append(upstream)
         for lane in lanes:
             accepts = compile_labels(lane.members)
-            self.members[lane.name] = [each for each in self._callable if accepts(each.labels)]
-        in_lanes = {each.id for members in self.members.values() for each in members}
+            self.members[lane.name] = [
+                member for member in self._callable if accepts(member.labels)
+            ]
+        in_lanes = {member.id for members in self.members.values() for member in members}
         self._baseline = [
-            each
-            for each in self._callable
-            if each.id not in in_lanes and not each.labels.get("lane")
+            member
+            for member in self._callable
+            if member.id not in in_lanes and not member.labels.get("lane")
         ]
 
     def candidates(
@@ -77,8 +79,12 @@ class LaneMap:
             scopes = [self._callable]
         elif strict is None:
             scopes += [self._baseline, self._callable]
-        healthy = [[each for each in scope if each.instance.healthy] for scope in scopes]
-        preferred = [[each for each in scope if each.id not in avoided] for scope in healthy]
+        healthy = [
+            [upstream for upstream in scope if upstream.instance.healthy] for scope in scopes
+        ]
+        preferred = [
+            [upstream for upstream in scope if upstream.id not in avoided] for scope in healthy
+        ]
         if not (preferred[0] or strict or destination.crosses_lanes or lane in self._shared):
             # A developer may have stopped only the request's thread, so the heartbeats go on.
             silent = (member for member in healthy[0] if member.has_timed_out)
@@ -86,7 +92,7 @@ class LaneMap:
         may_fail = strict is not None or destination.refusal is not None
         for scope in preferred if may_fail else (*preferred, *healthy, *scopes):
             if scope:
-                routed = [each for each in scope if destination.accepts(each.labels)]
+                routed = [upstream for upstream in scope if destination.accepts(upstream.labels)]
                 return routed or destination.refusal or scope
         if strict is not None:
             return refusal_by("lane", self._service, strict, None)
@@ -98,7 +104,9 @@ class LaneMap:
         """Return the other lanes whose members were chosen, although no route asks for them."""
         if destination.crosses_lanes or not self.members:
             return []
-        strangers = {each.id for each in chosen} - {e.id for e in self.members.get(lane, ())}
+        strangers = {upstream.id for upstream in chosen} - {
+            e.id for e in self.members.get(lane, ())
+        }
 
         def is_asked_for(name: str, member: Upstream) -> bool:
             defining = self._labels.get(name, ("lane",))
@@ -108,5 +116,5 @@ class LaneMap:
         return [
             name
             for name, members in self.members.items()
-            if any(each.id in strangers and not is_asked_for(name, each) for each in members)
+            if any(member.id in strangers and not is_asked_for(name, member) for member in members)
         ]

@@ -97,7 +97,7 @@ class RuleFeed:
         self._warning_of = warning_of
         self._followers: dict[str, ItemFollower] = {}
         """The open followers, by the service whose documents they follow."""
-        self._tried = {each: Signal() for each in (service.service, EVERY_SERVICE)}
+        self._tried = {name: Signal() for name in (service.service, EVERY_SERVICE)}
         self._read: dict[str, ReadDocument] = {}
         self.is_started = False
         self._tasks: list[asyncio.Task[None]] = []
@@ -116,7 +116,10 @@ class RuleFeed:
         """
         self._client.check_open()
         name = f"ssgovern {self!r}"
-        self._tasks = [asyncio.create_task(self._follow(each), name=name) for each in self._tried]
+        self._tasks = [
+            asyncio.create_task(self._follow(service_name), name=name)
+            for service_name in self._tried
+        ]
         try:
             async with asyncio.timeout(timeout_s):
                 for tried in self._tried.values():
@@ -129,7 +132,7 @@ class RuleFeed:
         """Stop following. `rules` stays readable."""
         if self._ending is not None:
             self._ending.cancel()
-        running = [each for each in self._tasks if each.cancel()]
+        running = [task for task in self._tasks if task.cancel()]
         while running:
             await cancelled(running.pop())
         # A node collects no cycles among old objects, and it opens and closes many feeds.
@@ -246,7 +249,7 @@ class RuleFeed:
             return 0
         # Read the revisions from both the versions and the companions. A deleted document has no
         # version.
-        needed = [each.service_revision for each in follower.versions.values()]
+        needed = [version.service_revision for version in follower.versions.values()]
         for view in follower.views:
             needed += () if view.companions is None else view.companions.needed.values()
         return max(needed, default=0)
@@ -299,7 +302,9 @@ class RuleFeed:
 
     def _rebuild(self) -> None:
         now_s = self._client.runtime.wall_ms() / 1000.0
-        rules = RuleSet.of(filter(None, (each.document for each in self._read.values())), now_s)
+        rules = RuleSet.of(
+            filter(None, (document.document for document in self._read.values())), now_s
+        )
         if self._ending is not None:
             self._ending.cancel()
         if rules.ends_s is not None:

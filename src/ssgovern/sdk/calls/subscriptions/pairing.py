@@ -80,7 +80,7 @@ class RulePairing:
     def close(self) -> None:
         """Stop waiting. An instance list that is still held back never takes effect."""
         self._stop_waiting()
-        self._view.users = tuple(each for each in self._view.users if each != self._usage)
+        self._view.users = tuple(usage for usage in self._view.users if usage != self._usage)
         self._feed.on_received = self._feed.apply
         self._set_holding(is_holding=False, agrees=False)
         if self._feed.has_unapplied:
@@ -181,7 +181,7 @@ def _without_departed(
     before: tuple[Instance, ...], now: tuple[Instance, ...]
 ) -> tuple[Instance, ...]:
     """Return the earlier list without the instances that have left, moved or become unavailable."""
-    present = {each.id: each for each in now}
+    present = {instance.id: instance for instance in now}
     return tuple(
         old
         for old in before

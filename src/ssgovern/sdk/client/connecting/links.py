@@ -578,7 +578,9 @@ class NodeLinks:
         sure = not link.unsure and not any(
             meant_for in (0, node_id) for meant_for, _ in unanswered.values()
         )
-        for other in [each for each, (meant_for, _) in unanswered.items() if meant_for == node_id]:
+        for other in [
+            candidate for candidate, (meant_for, _) in unanswered.items() if meant_for == node_id
+        ]:
             del unanswered[other]
         unanswered.pop(address, None)
         link.unsure = not (hello.resumed and sure)
@@ -664,8 +666,8 @@ class NodeLinks:
             if beats.silent:
                 # The cause may be this client's own network. Quiet connections send heartbeats
                 # rarely and would be slow to notice that, so probe all nodes now.
-                for each in self.by_node.values():
-                    each.probe()
+                for node_link in self.by_node.values():
+                    node_link.probe()
         else:
             beats.on_response(sent_s, response)
             link.map_version = response.map_version

@@ -367,8 +367,8 @@ class Nodes:
             # Do not trust a node's report that the session was resumed intact. The new cluster may
             # have been restored from a backup. It then knows the session, but may lack the
             # registrations made after the backup.
-            for each in self.links.by_node.values():
-                each.unsure = True
+            for node_link in self.links.by_node.values():
+                node_link.unsure = True
         self.map.cluster_id = hello.cluster_id
         self._watches.on_cluster(hello.cluster_id)
 

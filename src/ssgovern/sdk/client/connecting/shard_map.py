@@ -101,8 +101,8 @@ class ClientMap:
         if update.since > self.version:
             return MAP_GAP
         # Parse everything first, so that an invalid update changes nothing.
-        nodes = {NodeId(each.node_id): self._node(each, sender) for each in update.nodes}
-        rows = {ShardId(each.shard): _row(each) for each in update.rows}
+        nodes = {NodeId(node.node_id): self._node(node, sender) for node in update.nodes}
+        rows = {ShardId(row.shard): _row(row) for row in update.rows}
         if any(shard >= SHARDS for shard in rows):
             raise RemoteProtocolError(f"{sender} sent a map of more than {SHARDS} shards")
         self.cluster_id = self.cluster_id or update.cluster_id

@@ -123,7 +123,7 @@ class Spread:
     def _homes(self, now_s: float) -> Iterator[NodeId]:
         """Yield the usable nodes, best first."""
         own = self._own_primaries()
-        for nodes in (own, (each for each in self._map.nodes if each not in own)):
+        for nodes in (own, (node_id for node_id in self._map.nodes if node_id not in own)):
             usable = (node for node in nodes if self.is_usable(node, now_s))
             yield from sorted(usable, key=self._rank, reverse=True)
 

@@ -272,9 +272,9 @@ class Cache:
             # A marker says that all topics with a prefix are cached. Write the markers for rules
             # and other non-service topics before the batch, because a cached instance list is
             # usable only if the marker for its rules exists.
-            await self._flush_markers([each for each in whole if each not in self._of_services])
+            await self._flush_markers([key for key in whole if key not in self._of_services])
             await self._flush_batch()
-            await self._flush_markers([each for each in whole if each in self._of_services])
+            await self._flush_markers([key for key in whole if key in self._of_services])
         except OSError as error:
             # Not fatal: the lists in memory are authoritative. Schedule a retry, because the next
             # change, which would also trigger a flush, may be far off.
@@ -322,9 +322,9 @@ class Cache:
         self._is_batch_open = True
         try:
             sizes: dict[str, int] = {}
-            for each in copies:
-                if (size := await self._write(each, _STAGED, sum(sizes.values()))) is not None:
-                    sizes[_name_of(each.key)] = size
+            for copy in copies:
+                if (size := await self._write(copy, _STAGED, sum(sizes.values()))) is not None:
+                    sizes[_name_of(copy.key)] = size
             if len(sizes) > 1:
                 await self._disk.sync_directory()
                 await self._disk.append(_COMMIT, [b"\n"], sync=True)

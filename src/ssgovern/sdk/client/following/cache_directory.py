@@ -53,12 +53,14 @@ def default_cache_dir(options: Mapping[str, Any]) -> Path | None:
 
 
 def _name_of(options: Mapping[str, Any]) -> str:
-    nodes = sorted(str(each.folded) for each in parse_addresses(options.get("addresses")))
+    nodes = sorted(str(address.folded) for address in parse_addresses(options.get("addresses")))
     token = options.get("token")
     if token is None:
         # A file's name stands for its token, so that the cache survives a rotation.
         token = os.environ.get(credentials.VARIABLE) or os.environ.get(credentials.FILE_VARIABLE)
-    program = options.get("client_name") or [os.path.basename(each) for each in sys.argv[:1]]
+    program = options.get("client_name") or [
+        os.path.basename(argument) for argument in sys.argv[:1]
+    ]
     identity = nodes, options.get("namespace"), token, program
     return hashlib.sha256(ascii(identity).encode()).hexdigest()[:24]
 

@@ -19,12 +19,14 @@ class ReceivedDocument(NamedTuple):
 
 def read_instances(encoded: Iterable[bytes]) -> Iterator[Instance]:
     """Decode instances. Raises InvalidArgumentError if one is malformed."""
-    return (instance_from_wire(decode(model_pb2.Instance, each)) for each in encoded)
+    return (instance_from_wire(decode(model_pb2.Instance, document)) for document in encoded)
 
 
 def read_documents(encoded: Iterable[bytes]) -> Iterator[ReceivedDocument]:
     """Decode only the id of each document or instance: all keep it in the same protobuf field."""
-    return (ReceivedDocument(decode(model_pb2.Document, each).id, each) for each in encoded)
+    return (
+        ReceivedDocument(decode(model_pb2.Document, document).id, document) for document in encoded
+    )
 
 
 def write_document(document: Instance | ReceivedDocument) -> bytes:

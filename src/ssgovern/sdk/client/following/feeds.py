@@ -332,7 +332,9 @@ class Feeder:
         while feed.received is not None:
             seen = (requested, listed, feed.received)
             unrequested = [
-                key for key in self._owner.loaded_of(feed) if not any(key in each for each in seen)
+                key
+                for key in self._owner.loaded_of(feed)
+                if not any(key in table for table in seen)
             ]
             if not unrequested:
                 break

@@ -95,7 +95,7 @@ class TopicView[D: TopicDocument = Instance](ABC):
             # Keep the dict sorted as well. It is then nearly sorted after the next change, which
             # makes the next sort fast.
             by_id = self._by_id
-            self._by_id = {each: by_id[each] for each in sorted(by_id)}
+            self._by_id = {document_id: by_id[document_id] for document_id in sorted(by_id)}
             self._ordered = tuple(self._by_id.values())
         return self._ordered
 
@@ -296,7 +296,7 @@ class ServiceView(TopicView[Instance]):
         self._was_received = True
         if self._kept is None or position < self.position:
             return super().on_snapshot(position, documents)
-        self._listed, self._gap = {each.id: each for each in documents}, False
+        self._listed, self._gap = {instance.id: instance for instance in documents}, False
         return self._merge(position)
 
     def on_delta(

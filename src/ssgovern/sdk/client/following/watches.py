@@ -257,7 +257,9 @@ class Watches:
                 documents = entry.view.read(found.instances, found.service_revision)
                 change = entry.view.on_snapshot(LogPosition(found.epoch, found.revision), documents)
                 if change is not None:
-                    for reader in [reader for each in entry.watches for reader in each.readers]:
+                    for reader in [
+                        reader for candidate in entry.watches for reader in candidate.readers
+                    ]:
                         reader.on_change(change)
         watch.was_whole = True
         # A feed that was requested earlier would not report that one of these lists is now empty.
@@ -408,7 +410,7 @@ class Watches:
         now_s = asyncio.get_running_loop().time()
         home = self._home(host.spread, now_s)
         watches = self._watches.values()
-        direct = [each for each in watches if not _is_for_home(each, host.spread, home, now_s)]
+        direct = [watch for watch in watches if not _is_for_home(watch, host.spread, home, now_s)]
         shards = {shard: None for watch in direct for shard in watch.shards}
         feeds = (watch.latest_feed(shard) for watch in direct for shard in watch.shards)
         in_use = {feed.feeder.node_id: None for feed in feeds if feed is not None}
@@ -455,7 +457,7 @@ class Watches:
             return node == home if is_for_home else node in only
 
         unplaced: list[tuple[Watch[Any], ShardId]] = []
-        for watch in [each for each in watches if each.error is None]:
+        for watch in [candidate for candidate in watches if candidate.error is None]:
             lacking = [shard for shard in watch.shards if not may_stay(watch, shard)]
             if lacking and _is_for_home(watch, spread, home, now_s):
                 self._move_home(watch, host.feeder_of(home), spread.relays(home, lacking[0], now_s))
@@ -639,7 +641,7 @@ class Watches:
 
     def on_rejected_everywhere(self, error: SsGovernError) -> None:
         """Fail the watches that have no list yet, because all nodes reject this client."""
-        for watch in [each for each in self._watches.values() if not each.is_loaded]:
+        for watch in [candidate for candidate in self._watches.values() if not candidate.is_loaded]:
             self._drop(watch)
             watch.fail(error)
 
@@ -834,7 +836,7 @@ def _only_shard(watch: Watch[Any]) -> ShardId | None:
 
 
 def _note_companions(view: TopicView[Any], at: LogPosition, sent: native_pb2.Companions) -> None:
-    view.on_companions(at, ((each.name, each.revision) for each in sent.topics))
+    view.on_companions(at, ((companion.name, companion.revision) for companion in sent.topics))
 
 
 def _waiting_for(feeder: FeedSource, entry: _Entry) -> list[Feed]:

@@ -77,7 +77,7 @@ class AccessAdministration:
         """Return the notes of some tokens by id. Unlike the other calls, it needs no admin."""
         request = native_pb2.AccessRequest(question=native_pb2.AccessQuestion(notes_of=token_ids))
         response = await self._ask(request, repeatable=True)
-        return {each.id: each.note for each in response.state.tokens}
+        return {token.id: token.note for token in response.state.tokens}
 
     async def for_backup(self) -> native_pb2.AccessResponse:
         """Like `show`, but include the hashes of passwords and tokens."""
@@ -104,7 +104,7 @@ class AccessAdministration:
             self._session, MessageType.ACCESS, request, native_pb2.AccessResponse, deadline
         )
         reports = [answer.secrets for answer in answers if answer.HasField("secrets")]
-        return {each.node_id: each for each in reports}
+        return {accepted.node_id: accepted for accepted in reports}
 
     async def set_user(
         self,

@@ -36,8 +36,12 @@ def split_errors[T](
 ) -> tuple[dict[NodeId, T], dict[NodeId, SsGovernError]]:
     """Split the result of `ask_nodes` into responses and errors."""
     return (
-        {node: each for node, each in outcomes.items() if not isinstance(each, SsGovernError)},
-        {node: each for node, each in outcomes.items() if isinstance(each, SsGovernError)},
+        {
+            node: outcome
+            for node, outcome in outcomes.items()
+            if not isinstance(outcome, SsGovernError)
+        },
+        {node: outcome for node, outcome in outcomes.items() if isinstance(outcome, SsGovernError)},
     )
 
 

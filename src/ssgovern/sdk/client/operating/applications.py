@@ -35,11 +35,15 @@ async def applications_of(
     session, deadline = registry._session, registry._deadline(timeout_s)
     found = await subscribers_of(session, topic, deadline, of_ports=True, with_readers=True)
     rows = [
-        replace(each, address=each.stated_address or each.address)
-        for each in found.subscribers
-        if each.client_name != NODE_CLIENT_NAME
+        replace(subscriber, address=subscriber.stated_address or subscriber.address)
+        for subscriber in found.subscribers
+        if subscriber.client_name != NODE_CLIENT_NAME
     ]
-    unnamed = set() if found.unanswered else {each.address for each in rows if _is_unnamed(each)}
+    unnamed = (
+        set()
+        if found.unanswered
+        else {subscriber.address for subscriber in rows if _is_unnamed(subscriber)}
+    )
     names = await names_at(session, unnamed, deadline)
 
     def named(each: Subscriber) -> Subscriber:
@@ -71,6 +75,6 @@ async def names_at(
 
     answers, failed = split_errors(await ask_nodes(queried_nodes(session), ask))
     names = dict.fromkeys(addresses if failed else (), "")
-    for address, name in (pair for each in answers.values() for pair in each.names.items()):
+    for address, name in (pair for response in answers.values() for pair in response.names.items()):
         names[address] = name if names.get(address, name) == name else ""
     return names

@@ -113,7 +113,7 @@ async def _ask(
     answer = await ask_node(
         session, node, MessageType.AUDIT, request, native_pb2.AuditResponse, deadline
     )
-    if not answer.is_filtered and any(getattr(request, each) for each in AuditFilter._fields):
+    if not answer.is_filtered and any(getattr(request, field) for field in AuditFilter._fields):
         raise UnsupportedTypeError(f"node {node} cannot search its audit log: upgrade it")
     return answer
 
@@ -129,8 +129,8 @@ def merged(
     entries of one node keep that order in the page, even if the node's clock was set back.
     """
     in_time = heapq.merge(
-        *([(each.time_ms, node, each) for each in entries] for node, entries in by_node.items()),
-        key=lambda each: each[:2],
+        *([(entry.time_ms, node, entry) for entry in entries] for node, entries in by_node.items()),
+        key=lambda entry: entry[:2],
         reverse=True,
     )
     page = [(node, entry) for _, node, entry in in_time][:limit]
@@ -182,7 +182,7 @@ class AuditTail:
             # first call of `read`.
             since_ms = 0 if is_first or node in self._last_numbers else self._began_ms
             return [
-                each for each in await self._read_new(node, deadline) if each.time_ms >= since_ms
+                entry for entry in await self._read_new(node, deadline) if entry.time_ms >= since_ms
             ]
 
         nodes = await live_nodes(self._session, deadline)
@@ -191,7 +191,7 @@ class AuditTail:
             if error.retry is Retry.NEVER and not isinstance(error, DeadlineExceededError):
                 raise error
         found = [entry for entries in answers.values() for entry in entries]
-        found.sort(key=lambda each: (each.time_ms, each.node_id, each.number))
+        found.sort(key=lambda entry: (entry.time_ms, entry.node_id, entry.number))
         return found[max(0, len(found) - newest) :] if is_first else found
 
     async def _read_new(self, node: NodeId, deadline: float) -> list[native_pb2.AuditEntry]:
@@ -222,7 +222,7 @@ def _places(text: str) -> dict[int, int]:
     if not text:
         return {}
     found = [_PLACE.fullmatch(part) for part in text.split("-")]
-    places = {int(each[1]): int(each[2]) for each in found if each is not None}
+    places = {int(match[1]): int(match[2]) for match in found if match is not None}
     if len(places) != len(found) or 0 in places.values():
         raise InvalidArgumentError(f"{text[:100]!r} is not a valid page token", field="after")
     return places

@@ -32,10 +32,10 @@ def shown_changes(entry: native_pb2.AuditEntry) -> list[native_pb2.AuditField]:
 
 def _of_record(entry: native_pb2.AuditEntry) -> list[native_pb2.AuditField]:
     """Return a namespace's changed name and description, which are stored as a line of JSON."""
-    lines = [each for each in entry.changes if LINE.fullmatch(each.name)]
+    lines = [field for field in entry.changes if LINE.fullmatch(field.name)]
     try:
-        old = dict(json.loads("".join(each.before for each in lines) or "{}"))
-        new = dict(json.loads("".join(each.after for each in lines) or "{}"))
+        old = dict(json.loads("".join(field.before for field in lines) or "{}"))
+        new = dict(json.loads("".join(field.after for field in lines) or "{}"))
     except ValueError, TypeError:
         return [*entry.changes]  # The log has cut a long line.
     changes = ((name, str(old.get(name, "")), str(new.get(name, ""))) for name in {**old, **new})
@@ -50,21 +50,21 @@ def changes_in_words(
 ) -> str:
     """Describe all fields but lines. `label` and `value` may translate their names and values."""
     phrases = []
-    for each in shown_changes(entry):
-        if LINE.fullmatch(each.name) or not (each.before or each.after):
+    for field in shown_changes(entry):
+        if LINE.fullmatch(field.name) or not (field.before or field.after):
             continue
-        text = _of_item(each) if entry.operation.startswith("config.") else None
-        if each.name == "password":
-            text = _PASSWORDS.get(each.after)
+        text = _of_item(field) if entry.operation.startswith("config.") else None
+        if field.name == "password":
+            text = _PASSWORDS.get(field.after)
         name, before, after = (
-            label(each.name),
-            *(value(each.name, e) for e in (each.before, each.after)),
+            label(field.name),
+            *(value(field.name, e) for e in (field.before, field.after)),
         )
-        if text is None and each.before and each.after:
+        if text is None and field.before and field.after:
             text = Text(
                 f"{name} changed from {before} to {after}", f"{name}：由 {before} 改为 {after}"
             )
-        elif text is None and each.after:
+        elif text is None and field.after:
             text = Text(f"{name} set to {after}", f"{name}：设为 {after}")
         elif text is None:
             text = Text(f"{name} removed (it was {before})", f"{name}：已移除（原为 {before}）")

@@ -227,8 +227,8 @@ def _delivery(
         subscriber_from_wire(row, node) for node in responses for row in responses[node].rejected
     ]
     # A caller that may not read the service gets the count, but no rows.
-    rejected_total = sum(each.rejected_total for each in responses.values())
-    named = {each.session_id for each in lacking}
+    rejected_total = sum(response.rejected_total for response in responses.values())
+    named = {subscriber.session_id for subscriber in lacking}
     behind = (
         node for node, response in responses.items() if response.node_lacks and not response.doubts
     )
@@ -237,19 +237,19 @@ def _delivery(
         position,
         complete=bool(responses)
         and not (answers.failed or nodes_changed or rejected_total)
-        and all(each.applied for each in responses.values()),
-        subscribers=sum(each.subscribers_total for each in responses.values()),
+        and all(response.applied for response in responses.values()),
+        subscribers=sum(response.subscribers_total for response in responses.values()),
         lacking=merged(lacking),
         # Two nodes may count the same subscriber. Subtract the duplicates that can be recognised,
         # which are those among the subscribers that the nodes list by name.
-        lacking_total=sum(each.lacking_total for each in responses.values())
+        lacking_total=sum(response.lacking_total for response in responses.values())
         - (len(lacking) - len(named)),
         silent=merged(silent),
-        silent_total=sum(each.silent_total for each in responses.values()),
+        silent_total=sum(response.silent_total for response in responses.values()),
         rejected=merged(rejected),
         rejected_total=rejected_total,
         unconfirmed_ports=tuple(
-            sorted({name for each in responses.values() for name in each.unconfirmed_ports})
+            sorted({name for response in responses.values() for name in response.unconfirmed_ports})
         ),
         unanswered=tuple(sorted({*answers.failed, *behind})),
         doubts=tuple(

@@ -54,9 +54,9 @@ async def list_services(
         )
 
     def lines(page: native_pb2.ListServicesResponse) -> Iterator[ServiceSummary]:
-        for each in page.services:
-            key = key_from_wire(each.service)
-            yield ServiceSummary(key, each.instances, each.available, each.revision)
+        for service in page.services:
+            key = key_from_wire(service.service)
+            yield ServiceSummary(key, service.instances, service.available, service.revision)
 
     listed = Listed(
         MessageType.LIST_SERVICES,

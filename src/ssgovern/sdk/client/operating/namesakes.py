@@ -25,8 +25,8 @@ class GroupPresence(NamedTuple):
     def of(cls, instances: Iterable[Instance]) -> GroupPresence:
         """Summarize some instances."""
         listed = list(instances)
-        hosts = frozenset(each.host for each in listed)
-        return cls(hosts, all(is_of_dubbo(each.metadata) for each in listed))
+        hosts = frozenset(instance.host for instance in listed)
+        return cls(hosts, all(is_of_dubbo(instance.metadata) for instance in listed))
 
 
 def is_one_service(by_group: Mapping[str, GroupPresence]) -> bool:
@@ -34,13 +34,13 @@ def is_one_service(by_group: Mapping[str, GroupPresence]) -> bool:
 
     A shared host shows that, and so does a group that is named after Dubbo.
     """
-    known = {group: each for group, each in by_group.items() if each.hosts}
-    own = [each for each in known.values() if not each.is_dubbo_only]
+    known = {group: presence for group, presence in by_group.items() if presence.hosts}
+    own = [presence for presence in known.values() if not presence.is_dubbo_only]
     if len(own) != 1:
         return len(known) <= 1
     return all(
-        "dubbo" in group.lower() or not each.hosts.isdisjoint(own[0].hosts)
-        for group, each in known.items()
+        "dubbo" in group.lower() or not presence.hosts.isdisjoint(own[0].hosts)
+        for group, presence in known.items()
     )
 
 
@@ -56,9 +56,9 @@ async def other_registrations(
 ) -> dict[ServiceKey, Sequence[Instance]]:
     """Return the instances of a service's name in other groups, unless it has a namesake."""
     others: dict[ServiceKey, Sequence[Instance]] = {
-        each: await registry.get(each.service, group=each.group)
-        for each in listed
-        if each.service == key.service and each != key
+        other: await registry.get(other.service, group=other.group)
+        for other in listed
+        if other.service == key.service and other != key
     }
     groups = {e.group: GroupPresence.of(found) for e, found in {**others, key: own}.items()}
     return others if is_one_service(groups) else {}

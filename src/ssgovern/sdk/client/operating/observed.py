@@ -138,42 +138,42 @@ class SessionStatus:
     @property
     def client_name(self) -> str:
         """The name that the client reported; empty while it is disconnected."""
-        return next((each.client_name for each in self.nodes if each.client_name), "")
+        return next((node.client_name for node in self.nodes if node.client_name), "")
 
     @property
     def address(self) -> str:
         """The client's remote address."""
-        return next((each.address for each in self.nodes if each.address), "")
+        return next((node.address for node in self.nodes if node.address), "")
 
     @property
     def connected(self) -> bool:
         """Whether the session is connected to any node."""
-        return any(each.connected for each in self.nodes)
+        return any(node.connected for node in self.nodes)
 
     @property
     def connected_ms(self) -> int:
         """The age of the session's oldest connection."""
-        return max(each.connected_ms for each in self.nodes)
+        return max(node.connected_ms for node in self.nodes)
 
     @property
     def heard_ms(self) -> int:
         """The time since any node last received a message from the session."""
-        return min(each.heard_ms for each in self.nodes)
+        return min(node.heard_ms for node in self.nodes)
 
     @property
     def instances(self) -> int:
         """The number of instances that the session owns."""
-        return sum(each.instances for each in self.nodes)
+        return sum(node.instances for node in self.nodes)
 
     @property
     def subscriptions(self) -> int:
         """The number of subscriptions, summed over nodes. One subscription may count on several."""
-        return sum(each.subscriptions for each in self.nodes)
+        return sum(node.subscriptions for node in self.nodes)
 
     @property
     def is_protected(self) -> bool:
         """Whether protection is delaying the session's expiry on any node."""
-        return any(each.is_protected for each in self.nodes)
+        return any(node.is_protected for node in self.nodes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,7 +210,7 @@ def event_of(message: native_pb2.Event) -> Event:
         message.instance_id,
         message.address,
         message.session_id.hex(),
-        tuple(FieldChange(each.name, each.before, each.after) for each in message.changes),
+        tuple(FieldChange(field.name, field.before, field.after) for field in message.changes),
         message.reason,
         _fact_of(message.fact) if message.HasField("fact") else ClusterFact(),
         message.author,
@@ -318,7 +318,7 @@ def in_order(events: Iterable[Event]) -> list[Event]:
         place = event.is_cluster, event.shard
         latest[place] = max(event.time_ms, latest.get(place, 0))
         placed.append((latest[place], event))
-    placed.sort(key=lambda each: each[0])
+    placed.sort(key=lambda entry: entry[0])
     return [event for _, event in placed]
 
 
@@ -333,15 +333,15 @@ def merged_sessions(answers: Sequence[native_pb2.SessionsResponse], limit: int) 
     ends = [answer.next_after for answer in answers if answer.next_after]
     found: dict[bytes, SessionStatus] = {}
     for answer in answers:
-        for each in answer.sessions:
-            at_node = _session_at(NodeId(answer.node_id), each)
-            known = found.get(each.session_id)
+        for session in answer.sessions:
+            at_node = _session_at(NodeId(answer.node_id), session)
+            known = found.get(session.session_id)
             if known is None:
-                found[each.session_id] = SessionStatus(
-                    each.session_id.hex(), each.lease, each.ttl_ms, (at_node,)
+                found[session.session_id] = SessionStatus(
+                    session.session_id.hex(), session.lease, session.ttl_ms, (at_node,)
                 )
             else:
-                found[each.session_id] = replace(known, nodes=(*known.nodes, at_node))
+                found[session.session_id] = replace(known, nodes=(*known.nodes, at_node))
     ids, end = merge_pages(found, ends, lambda session_id: session_id, limit)
     return SessionPage(
         tuple(found[session_id] for session_id in ids),

@@ -70,7 +70,9 @@ class ServiceSubscribers:
     def lacking(self, position: LogPosition) -> tuple[Subscriber, ...]:
         """Return the subscribers that have not reported a position as applied."""
         return tuple(
-            each for each in self.subscribers if each.position is None or each.position < position
+            subscriber
+            for subscriber in self.subscribers
+            if subscriber.position is None or subscriber.position < position
         )
 
 

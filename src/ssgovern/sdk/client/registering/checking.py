@@ -89,9 +89,9 @@ async def refused_checks(
 def _host_names(instance: Instance) -> tuple[str, ...]:
     own = _address_of(instance)
     hosts = (
-        parse_target(each.kind, full_target(each.kind, each.target, own)).address.host
-        for each in instance.checks
-        if each.kind is not CheckKind.TTL
+        parse_target(check.kind, full_target(check.kind, check.target, own)).address.host
+        for check in instance.checks
+        if check.kind is not CheckKind.TTL
     )
     return tuple(host for host in hosts if address_in(host) is None)
 

@@ -278,12 +278,12 @@ class ShardClaims:
             wanted = [item for item in batch if self._holdings.held(*_held(item)) is not None]
             if wanted:
                 again.update(dict.fromkeys(await self._register_batch(channel, wanted)))
-            for each in map(_held, wanted):
+            for instance_key in map(_held, wanted):
                 # If the application changed the instance while our request was in flight, the
                 # request may have overwritten that change. Register the instance again with its new
                 # value.
-                if self._holdings.held(*each) not in (None, sent[each]):
-                    again[each] = None
+                if self._holdings.held(*instance_key) not in (None, sent[instance_key]):
+                    again[instance_key] = None
         return list(again)
 
     async def _register_batch(

@@ -80,7 +80,7 @@ class Holdings:
 
     def ids_in(self, shards: Iterable[ShardId]) -> list[tuple[ServiceKey, str]]:
         """Return the keys and ids of the instances held in the given shards."""
-        return [each for shard in shards for each in self._shards.get(shard, ())]
+        return [instance_key for shard in shards for instance_key in self._shards.get(shard, ())]
 
     def registrations(
         self, held: Iterable[tuple[ServiceKey, str]], made: dict[tuple[ServiceKey, str], Instance]
@@ -89,10 +89,10 @@ class Holdings:
 
         For each registration, the `Instance` that it was built from is stored in `made`.
         """
-        for each in held:
-            if (instance := self._held.get(each)) is not None:
-                made[each] = instance
-                yield registration(each[0], instance)
+        for instance_key in held:
+            if (instance := self._held.get(instance_key)) is not None:
+                made[instance_key] = instance
+                yield registration(instance_key[0], instance)
 
 
 def registration(key: ServiceKey, instance: Instance) -> native_pb2.Registration:

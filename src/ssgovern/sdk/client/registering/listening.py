@@ -54,7 +54,14 @@ def listening_sockets() -> list[ListeningSocket]:
 
 def listening_at(place: int | str) -> ListeningSocket | None:
     """Return the socket on which this process listens at a port or path; None if it does not."""
-    return next((each for each in listening_sockets() if each.place == place), None)
+    return next(
+        (
+            listening_socket
+            for listening_socket in listening_sockets()
+            if listening_socket.place == place
+        ),
+        None,
+    )
 
 
 def is_reached(host: str, address: str) -> bool:

@@ -70,7 +70,9 @@ class OwnHost:
         is_running = self.task is not None and not self.task.done()
         # There is nothing to do if no instance is at the old address, unless a move is in progress:
         # that move may still put an instance there.
-        if not is_running and all(each.instance.host != old for each in self._following.values()):
+        if not is_running and all(
+            registration.instance.host != old for registration in self._following.values()
+        ):
             return
         if self._moves.get(old) == new:
             return
@@ -87,8 +89,8 @@ class OwnHost:
         while True:
             moving = [
                 ref
-                for ref, each in self._following.items()
-                if each.instance.host in self._moves or ref in self._tried
+                for ref, registration in self._following.items()
+                if registration.instance.host in self._moves or ref in self._tried
             ]
             if not (moving or self._left):
                 self._moves.clear()

@@ -330,7 +330,7 @@ class Presence:
         except SsGovernError as error:
             self._log(DEBUG, f"cannot tell whether {self._service} is disabled: {error}")
             return False
-        return any(each.id == held.instance.id and not each.enabled for each in listed)
+        return any(instance.id == held.instance.id and not instance.enabled for instance in listed)
 
 
 def _lacking(delivery: Delivery) -> str:
@@ -339,6 +339,8 @@ def _lacking(delivery: Delivery) -> str:
     if not delivery.lacking_total:
         reasons = "".join(f" ({reason})" for reason in delivery.explain_doubts())
         return f"not every node{reasons} has confirmed that its subscribers know"
-    names = ", ".join(f"{each.client_name} at {each.address}" for each in delivery.lacking[:3])
+    names = ", ".join(
+        f"{subscriber.client_name} at {subscriber.address}" for subscriber in delivery.lacking[:3]
+    )
     count = delivery.lacking_total
     return f"{count} subscriber{'' if count == 1 else 's'}{names and f' ({names})'} did not know"

@@ -211,7 +211,9 @@ class Registrar:
         """Renew leases in batches; return for each the result of `renew`, or its error."""
         outcomes = await self._renew_once(leases, of_connections)
         # In a failover a batch follows its first shard, and the others may go to other nodes.
-        if moved := [at for at, each in enumerate(outcomes) if isinstance(each, ShardMovedError)]:
+        if moved := [
+            at for at, result in enumerate(outcomes) if isinstance(result, ShardMovedError)
+        ]:
             again = await self._renew_once([leases[at] for at in moved], of_connections)
             for at, outcome in zip(moved, again, strict=True):
                 outcomes[at] = outcome
@@ -353,8 +355,12 @@ class Registrar:
         # Search the encoded instances for the id first. Decoding every instance of a large service
         # would stall the event loop.
         name = instance_id.encode()
-        likely = (model_pb2.Instance.FromString(each) for each in found.instances if name in each)
-        return next((each for each in likely if each.id == instance_id), None)
+        likely = (
+            model_pb2.Instance.FromString(instance)
+            for instance in found.instances
+            if name in instance
+        )
+        return next((instance for instance in likely if instance.id == instance_id), None)
 
     def _call(
         self,

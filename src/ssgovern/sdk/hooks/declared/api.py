@@ -67,7 +67,11 @@ class Api:
                 raise TypeError(f"{cls.__name__}.{name}: Api uses this name; choose another")
             # Leave functions out of the names that annotations may use. Otherwise a method called
             # `list` would hide the type `list`.
-            types = {key: each for key, each in names.items() if not inspect.isfunction(each)}
+            types = {
+                key: attribute
+                for key, attribute in names.items()
+                if not inspect.isfunction(attribute)
+            }
             operation = DeclaredOperation(member, declaration, types)
             implement = _asynchronous if operation.is_async else _blocking
             setattr(cls, name, functools.wraps(member, updated=())(implement(operation)))

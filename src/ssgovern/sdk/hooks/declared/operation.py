@@ -97,9 +97,9 @@ class DeclaredOperation:
     def options(self, values: Mapping[str, Any]) -> dict[str, Any]:
         """Return the arguments for httpx's `request`. Values that are None are not sent."""
         query = [
-            (key, as_text(each))
+            (key, as_text(element))
             for name, key in self._query.items()
-            for each in _each(values[name])
+            for element in _each(values[name])
         ]
         headers = {
             key: ", ".join(map(as_text, each)).encode()
@@ -198,14 +198,17 @@ class DeclaredOperation:
             raise self._mistake("a blocking method cannot have an asynchronous fallback")
         offered = list(dict.fromkeys([*self._signature.parameters, "error"]))
         names = []
-        for each in inspect.signature(fallback).parameters.values():
-            if each.kind is each.VAR_KEYWORD:
+        for parameter in inspect.signature(fallback).parameters.values():
+            if parameter.kind is parameter.VAR_KEYWORD:
                 return offered
-            if each.name in offered and each.kind is not each.POSITIONAL_ONLY:
-                names.append(each.name)
-            elif each.default is each.empty and each.kind is not each.VAR_POSITIONAL:
+            if parameter.name in offered and parameter.kind is not parameter.POSITIONAL_ONLY:
+                names.append(parameter.name)
+            elif (
+                parameter.default is parameter.empty
+                and parameter.kind is not parameter.VAR_POSITIONAL
+            ):
                 raise self._mistake(
-                    f"the fallback needs {each.name}, but can receive only "
+                    f"the fallback needs {parameter.name}, but can receive only "
                     f"{', '.join(offered)}, by name"
                 )
         return names
@@ -231,8 +234,8 @@ def _alternatives(hint: Any) -> tuple[Any, ...]:
 
 def _marker(hint: Any) -> InQuery | InHeader | InBody | None:
     for annotated in (hint, *_alternatives(hint)):
-        for each in getattr(annotated, "__metadata__", ()):
-            marker = each() if each in (InQuery, InHeader, InBody) else each
+        for annotation in getattr(annotated, "__metadata__", ()):
+            marker = annotation() if annotation in (InQuery, InHeader, InBody) else annotation
             if isinstance(marker, (InQuery, InHeader, InBody)):
                 return marker
     return None
@@ -242,7 +245,9 @@ def _is_scalar(hint: Any, *, or_many: bool = False) -> bool:
     def fits(kind: Any) -> bool:
         kind = getattr(_bare(kind), "__supertype__", _bare(kind))
         if get_origin(kind) in _COLLECTIONS:
-            return or_many and all(each is ... or _is_scalar(each) for each in get_args(kind))
+            return or_many and all(
+                argument is ... or _is_scalar(argument) for argument in get_args(kind)
+            )
         if kind is type(None) or get_origin(kind) is Literal:
             return True
         return isinstance(kind, type) and issubclass(kind, SCALARS)

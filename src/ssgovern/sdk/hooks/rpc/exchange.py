@@ -83,7 +83,7 @@ class RpcChannels:
     def method(self, shape: Shape, path: str, serializer: Any, deserializer: Any) -> RpcMethod:
         """Describe a method of a stub."""
         rpc = path.removeprefix("/")
-        is_idempotent = any(fnmatchcase(rpc, each) for each in self._idempotent)
+        is_idempotent = any(fnmatchcase(rpc, pattern) for pattern in self._idempotent)
         return RpcMethod(shape, path, serializer, deserializer, is_idempotent)
 
     def plain(self) -> Any:
@@ -121,7 +121,7 @@ class RpcChannels:
             channel = self._library.secure_channel(address, credentials, options, **self._arguments)
         # OpenTelemetry wraps a blocking channel, and replaces the functions of `grpc.aio`.
         makers = type(channel), self._library.insecure_channel
-        self.is_traced = any(each.__module__.startswith("opentelemetry.") for each in makers)
+        self.is_traced = any(maker.__module__.startswith("opentelemetry.") for maker in makers)
         return channel
 
 
@@ -267,12 +267,12 @@ class RpcExchange(Exchange[Any]):
             call.traced_elsewhere()
         timeout_s = self.timeout_s if self.is_streaming else sooner(call.timeout_s, self.timeout_s)
         if self.is_streaming:
-            headers = [each for each in headers if each[0] != "ssg-timeout"]
+            headers = [header for header in headers if header[0] != "ssg-timeout"]
         return self._with(headers, None if timeout_s is None else timeout_s - connecting_s)
 
     def _with(self, headers: HeaderPairs, timeout_s: float | None) -> dict[str, Any]:
         replaced = dict(headers)
-        kept = [each for each in self._metadata if each[0] not in replaced]
+        kept = [pair for pair in self._metadata if pair[0] not in replaced]
         return {**self._options, "timeout": timeout_s, "metadata": (*kept, *headers)}
 
     def _note(self, code: grpc.StatusCode, trailers: Iterable[tuple[str, Any]] | None) -> None:

@@ -214,5 +214,5 @@ def _status_set(context: Any) -> int | None:
     code = context.code() if hasattr(context, "code") else None
     if isinstance(code, int) and code:
         # An asynchronous server of an old grpcio gives the code's number, and 0 if there is none.
-        code = next((each for each in grpc.StatusCode if each.value[0] == code), None)
+        code = next((status for status in grpc.StatusCode if status.value[0] == code), None)
     return status_of(code) if isinstance(code, grpc.StatusCode) else None

@@ -14,9 +14,9 @@ from ssgovern.sdk.rules.language.matching import is_literal, is_template
 def _has_patterns(rule: model.Rule) -> bool:
     """Whether a rule has a pattern for lanes, or one other than `text*` for methods."""
     for match in () if isinstance(rule, model.LaneRule) else model.matches_of(rule):
-        methods = [each.removeprefix("!") for each in (*match.rpc, *match.path)]
-        texts = [re.sub(r"\*$", "", each) for each in methods]
-        texts += [each.removeprefix("!") for each in match.lane]
+        methods = [pattern.removeprefix("!") for pattern in (*match.rpc, *match.path)]
+        texts = [re.sub(r"\*$", "", method) for method in methods]
+        texts += [pattern.removeprefix("!") for pattern in match.lane]
         if not all(map(is_literal, texts)) or any(map(is_template, match.path)):
             return True
     return False

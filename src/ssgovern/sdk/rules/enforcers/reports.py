@@ -76,7 +76,11 @@ def reported_by(kind: ProxyKind, *, serves: str = "") -> tuple[str, ...]:
 
 def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[str, ...]:
     """Return the features of a polling program, from the words in its poll."""
-    known = [each for each in KNOWN_FEATURES if each in stated or each not in _STATED_FEATURES]
+    known = [
+        feature
+        for feature in KNOWN_FEATURES
+        if feature in stated or feature not in _STATED_FEATURES
+    ]
     plain = *CLOSABLE_GAPS, BLOCKS, DUBBO_LANES, FULL, SERVES_HTTP, SPRING_GATEWAY
     places = filter(None, map(_PLACE.fullmatch, stated if serves else ()))
     named = filter(None, map(_NAMED.fullmatch, stated))
@@ -85,8 +89,8 @@ def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[st
         *known,
         *_sides(serves),
         POLLER,
-        *(each for each in plain if each in stated),
-        *(roles.serving_at(serves, each[1], int(each[2])) for each in places),
+        *(feature for feature in plain if feature in stated),
+        *(roles.serving_at(serves, match[1], int(match[2])) for match in places),
         *(f"{e[1]}:{e[2] if e[2] == _UNNAMED else roles.checksum(e[2])}" for e in named),
         *filter(_POLLER_DETAIL.fullmatch, stated),
     )
@@ -94,9 +98,9 @@ def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[st
 
 def bypassing_clients(reported: Collection[str], service: str) -> list[str]:
     """Return the clients with which a starter calls a service beside its guard, or Sentinel's."""
-    pairs = (each.partition(":") for each in values_of("beside", reported))
+    pairs = (value.partition(":") for value in values_of("beside", reported))
     found = (e for e, _, name in pairs if name in (_UNNAMED, roles.checksum(service)))
-    return sorted({client for each in found for client in each.split("+")})
+    return sorted({client for entry in found for client in entry.split("+")})
 
 
 def lacks_fallback(reported: Collection[str], name: str) -> bool:
@@ -116,12 +120,14 @@ def enforcers_of(reported: Collection[str]) -> list[Enforcer]:
     """
     if FULL in reported:
         return [STARTER]
-    return [each for word, each in _KINDS.items() if word in reported]
+    return [enforcer for word, enforcer in _KINDS.items() if word in reported]
 
 
 def values_of(name: str, reported: Collection[str]) -> list[str]:
     """Return the values of the features `NAME:VALUE`."""
-    return [each.removeprefix(f"{name}:") for each in reported if each.startswith(f"{name}:")]
+    return [
+        feature.removeprefix(f"{name}:") for feature in reported if feature.startswith(f"{name}:")
+    ]
 
 
 def _sides(serves: str) -> list[str]:
@@ -142,7 +148,7 @@ def unobeyed(document: RuleDocument, reported: Collection[str], service: str) ->
             return rule
         # An Envoy that receives the program's requests puts them into the lane for its gRPC calls.
         is_done = enforcer is GRPC and serving(service) in reported
-        own = (each for each in rule.enter if compile_patterns(each.at)(service))
+        own = (entrance for entrance in rule.enter if compile_patterns(entrance.at)(service))
         return replace(rule, enter=() if is_done else tuple(own))
 
     def is_its_task(rule: Rule) -> bool:
@@ -161,8 +167,8 @@ def unobeyed(document: RuleDocument, reported: Collection[str], service: str) ->
                 and (enforcer is SDK or is_its_task(rule))
                 and not (enforcer is GRPC and is_incoming)
             ):
-                gaps |= {each.name: each for each in enforcer.gaps_in(own_part(rule, enforcer))}
-    for name in (each for each in CLOSABLE_GAPS if each in gaps and each in reported):
+                gaps |= {gap.name: gap for gap in enforcer.gaps_in(own_part(rule, enforcer))}
+    for name in (gap for gap in CLOSABLE_GAPS if gap in gaps and gap in reported):
         if clients := values_of(f"no-{name}", reported):
             # It is obeyed in the program's other HTTP clients, so no field is lost.
             gaps[name] = Gap(name, "", f"not in its {' and '.join(clients)}")

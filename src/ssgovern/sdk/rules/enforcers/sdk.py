@@ -65,7 +65,9 @@ KNOWN_FEATURES = (
 def features_of(document: RuleDocument) -> set[str]:
     """Return the features that a client must support to obey a document's enabled rules."""
     features: set[str] = set()
-    for rule in (each for each in document.rules if each.on and document.kind in TRAFFIC_KINDS):
+    for rule in (
+        candidate for candidate in document.rules if candidate.on and document.kind in TRAFFIC_KINDS
+    ):
         used = used_fields(rule)
         features |= {
             k for k, path in _NEWER_FIELDS.items() if any(e.startswith(path) for e in used)

@@ -38,7 +38,7 @@ class Gap(NamedTuple):
 
     def covers(self, path: str) -> bool:
         """Whether this is about a field."""
-        return any(f"{path}.".startswith(f"{each}.") for each in self.fields.split())
+        return any(f"{path}.".startswith(f"{part}.") for part in self.fields.split())
 
     def __str__(self) -> str:
         return f"{self.name} ({self.effect})"
@@ -64,20 +64,20 @@ class Enforcer(NamedTuple):
         if (kind := kind_of(rule)) not in TRAFFIC_KINDS:
             return []
         if kind not in self.obeys:
-            return [next((each for each in self.gaps if each.fields == kind), Gap(kind, kind))]
+            return [next((gap for gap in self.gaps if gap.fields == kind), Gap(kind, kind))]
         unlisted = [path for path in used_fields(rule) if not self.lists(path)]
         if "lane.enter.match" in unlisted:
             unlisted = [path for path in unlisted if not path.startswith("match.")]
 
         def applies(gap: Gap) -> object:
-            kinds = {each.partition(".")[0] for each in gap.fields.split()}
+            kinds = {part.partition(".")[0] for part in gap.fields.split()}
             if gap.when is None:
                 return any(map(gap.covers, unlisted))
             return kinds & {kind, "match"} and gap.when(rule)
 
         gaps = [*filter(applies, self.gaps)]
         for path in unlisted:
-            if not any(each.when is None and each.covers(path) for each in gaps):
+            if not any(gap.when is None and gap.covers(path) for gap in gaps):
                 # Without one of its conditions, a rule would match more than its author meant.
                 instead = "" if path.startswith("match.") else "it is ignored"
                 gaps.append(Gap(path.removeprefix(f"{kind}."), path, instead))

@@ -73,7 +73,7 @@ STATS = {
     "histogram": ("mean", "p50", "p95", "p99"),
 }
 """The kinds of an application's own metrics, and their figures. The first is the default."""
-_ALL_STATS = tuple(dict.fromkeys(each for some in STATS.values() for each in some))
+_ALL_STATS = tuple(dict.fromkeys(statistic for some in STATS.values() for statistic in some))
 
 METRICS: dict[str, Read[float]] = {
     **dict.fromkeys(("error-ratio", "refused-ratio"), share),
@@ -208,7 +208,7 @@ def _check_own_metric(given: dict[str, Any]) -> None:
     """Check the fields that select an application's own metric, and fill in the default `stat`."""
     metric = given["metric"]
     if metric not in STATS:
-        for field in (each for each in ("name", "stat", "where") if each in given):
+        for field in (key for key in ("name", "stat", "where") if key in given):
             raise RuleSyntaxError(f"{field!r} applies only to {', '.join(STATS)}", field)
     elif "name" not in given:
         raise RuleSyntaxError(f"a {metric} needs 'name': see `ss-govern telemetry metrics SERVICE`")

@@ -79,7 +79,11 @@ def withheld_credentials(branch: EntryRule) -> list[str]:
     if not (address.is_global if address else "." in host and not host.endswith(_INSIDE)):
         return []
     tokens = branch.auth.jwt.places if branch.auth.jwt else ()
-    return [*dict.fromkeys((*_CREDENTIALS, *(it for it in tokens if not it.startswith("cookie:"))))]
+    return [
+        *dict.fromkeys(
+            (*_CREDENTIALS, *(token for token in tokens if not token.startswith("cookie:")))
+        )
+    ]
 
 
 def ambiguous_at(entries: Iterable[EntryRule]) -> str:
@@ -99,13 +103,13 @@ def odd_path_entries(entries: Sequence[EntryRule]) -> Iterator[tuple[EntryRule, 
     """
     for at, entry in enumerate(entries):
         if entry.odd_paths:
-            prefixes = [each.casefold() for each in path_prefixes(entry.match)]
+            prefixes = [prefix.casefold() for prefix in path_prefixes(entry.match)]
             rivals = (
-                each.id
-                for each in entries[:at]
-                if is_barrier(each)
-                and (guard_of(each), each.answer) != (guard_of(entry), entry.answer)
-                and any(_may_begin_with(each.match, prefix) for prefix in prefixes)
+                rule.id
+                for rule in entries[:at]
+                if is_barrier(rule)
+                and (guard_of(rule), rule.answer) != (guard_of(entry), entry.answer)
+                and any(_may_begin_with(rule.match, prefix) for prefix in prefixes)
             )
             yield entry, next(rivals, "")
 
@@ -120,7 +124,7 @@ def _may_begin_with(match: Match, prefix: str) -> bool:
 
 def odd_paths_of(entry: EntryRule) -> str:
     """Return the expression of the paths that begin with one of an entry's prefixes."""
-    starts = (_expression_of([encoded_path(each)]) for each in path_prefixes(entry.match))
+    starts = (_expression_of([encoded_path(prefix)]) for prefix in path_prefixes(entry.match))
     return f"({'|'.join(starts)}).*"
 
 
@@ -131,17 +135,17 @@ def entries_at(host: str, entries: Iterable[EntryRule]) -> list[EntryRule]:
     without hosts.
     """
     ranked = [(-rank, entry) for entry in entries if (rank := closeness(host, entry))]
-    return [entry for _, entry in sorted(ranked, key=lambda each: each[0])]
+    return [entry for _, entry in sorted(ranked, key=lambda entry: entry[0])]
 
 
 def closeness(host: str, entry: EntryRule) -> int:
     """Return 0 if an entry is not tried for a host; else, the higher, the earlier it is tried."""
     fitting = (
-        each
-        for each in entry.hosts or (ANY_HOST,)
-        if each == host or (each[0] == "*" and host.endswith(each[1:]))
+        other
+        for other in entry.hosts or (ANY_HOST,)
+        if other == host or (other[0] == "*" and host.endswith(other[1:]))
     )
-    return max((len(each) + (each[0] != "*") for each in fitting), default=0)
+    return max((len(pattern) + (pattern[0] != "*") for pattern in fitting), default=0)
 
 
 def encoded_path(text: str) -> str:
@@ -154,7 +158,7 @@ def encoded(match: Match) -> Match:
 
     def spelled(pattern: str) -> str:
         pieces = enumerate(WILDCARD.split(pattern))
-        return "".join(each if at % 2 else encoded_path(each) for at, each in pieces)
+        return "".join(piece if at % 2 else encoded_path(piece) for at, piece in pieces)
 
     paths = (p if p.lstrip("!")[:1] == "~" else spelled(p) for p in match.path)
     return replace(
@@ -173,7 +177,7 @@ def in_any_spelling(match: Match) -> Match:
     return replace(
         match,
         path=tuple(map(_in_any_spelling, encoded(Match(path=match.path)).path)),
-        query=tuple((_decoded(name), _or_decoded(each)) for name, each in match.query),
+        query=tuple((_decoded(name), _or_decoded(patterns)) for name, patterns in match.query),
         any=tuple(map(in_any_spelling, match.any)),
         not_=match.not_ and in_any_spelling(match.not_),
     )
@@ -219,10 +223,10 @@ def _expression_of(pieces: Sequence[str], group: str = "({})") -> str:
         return f"(?i:{text})" if _VARYING.fullmatch(text) else re.escape(text)
 
     return "".join(
-        group.format(".*" if spans_segments(each) else "[^/]+")
+        group.format(".*" if spans_segments(piece) else "[^/]+")
         if index % 2
-        else "".join(map(spelled, _VARYING.split(each)))
-        for index, each in enumerate(pieces)
+        else "".join(map(spelled, _VARYING.split(piece)))
+        for index, piece in enumerate(pieces)
     )
 
 
@@ -248,7 +252,7 @@ def filled(template: str, source: list[str], path: str) -> str | None:
     if (found := re.fullmatch(_expression_of(source), path)) is None:
         return None
     values = dict(zip(source[1::2], found.groups(), strict=True))
-    return re.sub("(?<!:)//+", "/", WILDCARD.sub(lambda each: values.get(each[0], ""), template))
+    return re.sub("(?<!:)//+", "/", WILDCARD.sub(lambda match: values.get(match[0], ""), template))
 
 
 def filled_query(template: str, entry: EntryRule, path: str) -> str:
@@ -257,7 +261,7 @@ def filled_query(template: str, entry: EntryRule, path: str) -> str:
     found = re.fullmatch(_expression_of(source), path)
     values = dict(zip(source[1::2], found.groups(), strict=True)) if found else {}
     # A part of the path must not become a parameter of its own.
-    return WILDCARD.sub(lambda each: quote(values.get(each[0], ""), "%/"), template)
+    return WILDCARD.sub(lambda match: quote(values.get(match[0], ""), "%/"), template)
 
 
 def forwarded_path(entry: EntryRule, path: str) -> str:
@@ -282,8 +286,10 @@ def lookalikes(match: Match) -> Match:
     paths = tuple(e if e[:1] == "!" else f"~(?i:{_loosely(e)})(?:/|%20)*" for e in match.path)
     methods = (*match.method, *["HEAD"] * ("GET" in match.method))
     # gRPC's servers do not look at the content type as closely as `rpc` does.
-    if match.rpc and not paths and all(each[:1] not in "!~" for each in match.rpc):
-        return lookalikes(replace(match, rpc=(), path=tuple(f"/{each}" for each in match.rpc)))
+    if match.rpc and not paths and all(pattern[:1] not in "!~" for pattern in match.rpc):
+        return lookalikes(
+            replace(match, rpc=(), path=tuple(f"/{pattern}" for pattern in match.rpc))
+        )
     return replace(match, path=paths, method=methods, any=tuple(map(lookalikes, match.any)))
 
 
@@ -292,8 +298,8 @@ def _loosely(pattern: str) -> str:
         return re.sub(r"^\(\?[a-z]+\)|(?<!\\)\$$", "", pattern[1:])
     pieces = (WILDCARD if is_template(pattern) else re.compile(r"(\*)")).split(pattern.rstrip("/"))
     return "".join(
-        (".*" if spans_segments(each) else "[^/]+")
+        (".*" if spans_segments(piece) else "[^/]+")
         if index % 2
-        else re.sub(r"[^\w/%-]", lambda c: f"(?:{re.escape(c[0])}|%{ord(c[0]):02x})", each)
-        for index, each in enumerate(pieces)
+        else re.sub(r"[^\w/%-]", lambda c: f"(?:{re.escape(c[0])}|%{ord(c[0]):02x})", piece)
+        for index, piece in enumerate(pieces)
     )

@@ -74,9 +74,9 @@ def _free_header(value: object) -> str:
 
 def _place(*sources: str) -> Read[str]:
     def read(value: object) -> str:
-        source, _, name = (each.strip() for each in text(value).partition(":"))
+        source, _, name = (part.strip() for part in text(value).partition(":"))
         if source.lower() not in sources or not re.fullmatch("[A-Za-z0-9_.-]+", name):
-            raise expected(" or ".join(f"{each}:NAME" for each in sources), value)
+            raise expected(" or ".join(f"{prefix}:NAME" for prefix in sources), value)
         source = source.lower()
         return f"{source}:{_free_header(name) if source == 'header' else name}"
 
@@ -87,9 +87,9 @@ def _key_set(value: object) -> str:
     if not isinstance(value, dict):
         return _key_set_url(value)
     keys = value.get("keys")
-    if not (isinstance(keys, list) and keys and all(isinstance(each, dict) for each in keys)):
+    if not (isinstance(keys, list) and keys and all(isinstance(key, dict) for key in keys)):
         raise RuleSyntaxError("a key set has a list 'keys' of JSON Web Keys")
-    if any(_SECRET_PARTS & each.keys() for each in keys):
+    if any(_SECRET_PARTS & key.keys() for key in keys):
         raise RuleSyntaxError(
             "rules are no place for a secret key: put the key set into the gateway's "
             "--certificates folder, and write file:NAME.jwks"
@@ -188,7 +188,7 @@ def _redirect_status(value: object) -> int:
 
 
 def _encoded(text: str) -> str:
-    return re.sub(r"[^\x00-\x7f]+", lambda each: quote(each[0], errors="replace"), text)
+    return re.sub(r"[^\x00-\x7f]+", lambda match: quote(match[0], errors="replace"), text)
 
 
 def _redirection(to: str = "", **given: Any) -> model.Redirection:
@@ -253,9 +253,11 @@ def _sides(read_target: Read[str | model.ForwardAddress]) -> Read[tuple[model.Fo
         sides = several(record(side, fields, "to", "weight"))(value)
         if len(sides) > _SIDES_MAX:
             raise RuleSyntaxError(f"at most {_SIDES_MAX} services or URLs are allowed")
-        if len({(each.forward, each.address) for each in sides}) < len(sides):
+        if len({(forward_side.forward, forward_side.address) for forward_side in sides}) < len(
+            sides
+        ):
             raise RuleSyntaxError("a service or URL is listed twice")
-        if not any(each.weight for each in sides):
+        if not any(forward_side.weight for forward_side in sides):
             raise RuleSyntaxError("all weights are 0")
         return sides
 
@@ -287,7 +289,7 @@ def _check_forwarding(rule: model.EntryRule) -> None:
             "it needs 'forward', and can undo a 'rewrite' only of the form /a/* to /b/*",
             "rewrite-back",
         )
-    if rule.timeout_s and not any(each.address for each in rule.branches):
+    if rule.timeout_s and not any(entry.address for entry in rule.branches):
         raise RuleSyntaxError(
             "it is only for a URL: a service's time-out is in its 'call' rule",
             "timeout",
@@ -311,9 +313,11 @@ def _entry(**given: Any) -> model.EntryRule:
             raise RuleSyntaxError("a request from outside has no caller and no lane", "match")
         if match.ip:
             raise RuleSyntaxError("for addresses, an entry has 'allow' and 'deny'", "match")
-        negated = [p for _, each in (*match.query, *match.cookies) for p in each if p[:1] == "!"]
+        negated = [
+            p for _, patterns in (*match.query, *match.cookies) for p in patterns if p[:1] == "!"
+        ]
         inner = model.matches_of(model.Rule(match=match.not_ or model.ALWAYS))
-        if negated or any(each.query or each.cookies for each in inner):
+        if negated or any(alternative.query or alternative.cookies for alternative in inner):
             raise RuleSyntaxError(
                 "an entry cannot negate 'query' or 'cookies': let an earlier entry match them",
                 "match",
@@ -334,13 +338,13 @@ def _entry(**given: Any) -> model.EntryRule:
 def _check_template(template: str, query: str, match: model.Match, field: str) -> None:
     if {".", ".."} & {*template.split("/")}:
         raise RuleSyntaxError("a path has no segment '.' or '..'", field)
-    if any(WILDCARD.search(each.partition("=")[0]) for each in query.split("&")):
+    if any(WILDCARD.search(part.partition("=")[0]) for part in query.split("&")):
         raise RuleSyntaxError("a wildcard may stand in a parameter's value, not its name", field)
     if not (used := WILDCARD.findall(template + query)):
         return
     source = model.captured_path(match)
     known = WILDCARD.findall(source)
-    if missing := [each for each in used if known.count(each) != 1]:
+    if missing := [name for name in used if known.count(name) != 1]:
         raise RuleSyntaxError(
             f"{missing[0]} must stand once in 'match.path', which must then be one pattern such "
             'as "/users/{id}/*"',

@@ -49,7 +49,7 @@ def used_fields(rule: model.Rule) -> dict[str, object]:
 
 def _own(kind: str) -> Fields:
     shared = ("kind", "match", *grammar.COMMON)
-    return {name: each for name, each in field_at(kind, ()).fields.items() if name not in shared}
+    return {name: field for name, field in field_at(kind, ()).fields.items() if name not in shared}
 
 
 def _is_section(field: Field) -> bool:
@@ -64,7 +64,9 @@ def _declared(parent: str, fields: Fields) -> Iterator[tuple[str, Field]]:
 
 
 def _used(parent: str, fields: Fields, record: Any) -> Iterator[tuple[str, object]]:
-    defaults = {each.name: each.default for each in dataclasses.fields(record)}
+    defaults = {
+        record_field.name: record_field.default for record_field in dataclasses.fields(record)
+    }
     for name, field in fields.items():
         path, value = f"{parent}.{name}", getattr(record, field.attribute)
         if value == defaults[field.attribute]:
@@ -73,7 +75,7 @@ def _used(parent: str, fields: Fields, record: Any) -> Iterator[tuple[str, objec
             yield path, value
             continue
         first, its = next(iter(field.fields.items()))
-        for each in value if isinstance(value, tuple) else [value]:
+        for element in value if isinstance(value, tuple) else [value]:
             # A section with only default values still asks for those.
-            stand_in = f"{path}.{first}", getattr(each, its.attribute)
-            yield from [*_used(path, field.fields, each)] or [stand_in]
+            stand_in = f"{path}.{first}", getattr(element, its.attribute)
+            yield from [*_used(path, field.fields, element)] or [stand_in]

@@ -73,7 +73,7 @@ def _check_compiles(expression: str) -> None:
     # Inside [...], Python warns about `[`, `--`, `&&`, `||` and `~~`: it reserves them for set
     # operations.
     sets = re.findall(r"\[\^?\]?[^\]]*", re.sub(r"(?s)\\.", "x", expression))
-    if any(re.search(r".\[|--|&&|\|\||~~", each, re.DOTALL) for each in sets):
+    if any(re.search(r".\[|--|&&|\|\||~~", character_set, re.DOTALL) for character_set in sets):
         raise RuleSyntaxError(
             f"~{expression}: inside [...], write '[' and doubled '-', '&', '|' or '~' with a "
             "backslash, and [a-z] for a class such as [:lower:]"
@@ -94,7 +94,7 @@ def _path_pattern(value: object) -> str:
     if body[:1] != "~" and "?" in body:
         raise RuleSyntaxError(f"{pattern!r}: a path has no query; match that with 'query'")
     if is_template(body):
-        if any(len(WILDCARD.findall(each)) > 1 for each in body.split("/")):
+        if any(len(WILDCARD.findall(part)) > 1 for part in body.split("/")):
             raise RuleSyntaxError(f"{pattern!r}: a segment may have only one {{name}} or '*'")
         if sum(map(spans_segments, WILDCARD.findall(body))) > 1:
             raise RuleSyntaxError(f"{pattern!r}: a path may have only one {{name:path}} or '*'")

@@ -142,7 +142,7 @@ def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, Ser
         yield "config-read", services._replace(service=f"@{name}{MARK}*")
         yield "config-read", ServiceKey(namespace, DEFAULT_GROUP, f"{item_prefix(EVERY_SERVICE)}*")
         records = ServiceKey(namespace, GATEWAYS_GROUP, f"{gateway_records(group, name)}*")
-        yield from ((each, records) for each in dict.fromkeys(("read", action)))
+        yield from ((right, records) for right in dict.fromkeys(("read", action)))
     elif action == "config-read" and (name == "*" or name.startswith("@")):
         gateway = name.removeprefix("@").partition("/")[0]
         yield "read", ServiceKey(namespace, GATEWAYS_GROUP, f"{gateway_records(group, gateway)}*")

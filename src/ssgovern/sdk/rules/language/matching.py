@@ -43,9 +43,11 @@ def compile_match(match: Match) -> Predicate:
         for name in ("method", "caller", "lane", "rpc", "path")
         if (patterns := getattr(match, name))
     ]
-    tests += [_header_test(name, compile_patterns(each)) for name, each in match.headers]
+    tests += [_header_test(name, compile_patterns(wanted)) for name, wanted in match.headers]
     for lookup, labels in (("query", match.query), ("cookie", match.cookies)):
-        tests += [_on(methodcaller(lookup, name), compile_patterns(each)) for name, each in labels]
+        tests += [
+            _on(methodcaller(lookup, name), compile_patterns(wanted)) for name, wanted in labels
+        ]
     if match.caller_labels:
         tests.append(_on(attrgetter("caller_labels"), compile_labels(match.caller_labels)))
     if match.keys:
@@ -53,7 +55,7 @@ def compile_match(match: Match) -> Predicate:
     if match.ip:
         tests.append(_ip_test(match.ip))
     if match.any:
-        tests.append(_any_of([compile_match(each) for each in match.any]))
+        tests.append(_any_of([compile_match(alternative) for alternative in match.any]))
     if match.not_ is not None:
         negated = compile_match(match.not_)
         tests.append(lambda request: not negated(request))
@@ -68,11 +70,14 @@ def compile_matched_pattern(match: Match) -> Callable[[RequestFacts], str | None
     None.
     """
     own = [
-        (_attribute_test(name, (each,)), each)
+        (_attribute_test(name, (pattern,)), pattern)
         for name in ("rpc", "path")
-        for each in split_negated(getattr(match, name))[0]
+        for pattern in split_negated(getattr(match, name))[0]
     ]
-    nested = [(compile_match(each), compile_matched_pattern(each)) for each in match.any]
+    nested = [
+        (compile_match(alternative), compile_matched_pattern(alternative))
+        for alternative in match.any
+    ]
 
     def matched(request: RequestFacts) -> str | None:
         for fits, pattern in own:
@@ -102,7 +107,9 @@ def compile_patterns(patterns: Patterns, *, is_path: bool = False) -> ValueTest:
 
 def compile_labels(labels: Labels) -> Callable[[Mapping[str, str]], bool]:
     """Return a function that says whether an instance's labels (see `labels_of`) match."""
-    return _all_of([_on(methodcaller("get", n), compile_patterns(each)) for n, each in labels])
+    return _all_of(
+        [_on(methodcaller("get", n), compile_patterns(patterns)) for n, patterns in labels]
+    )
 
 
 def labels_of(instance: Instance) -> dict[str, str]:
@@ -150,8 +157,8 @@ def portion_at(split: Sequence[SplitSide], point: float) -> int:
 
 def split_negated(patterns: Patterns) -> tuple[list[str], list[str]]:
     """Return the plain patterns, and the negated ones without their `!`."""
-    wanted = [each for each in patterns if each[:1] != "!"]
-    return wanted, [each[1:] for each in patterns if each[:1] == "!"]
+    wanted = [pattern for pattern in patterns if pattern[:1] != "!"]
+    return wanted, [pattern[1:] for pattern in patterns if pattern[:1] == "!"]
 
 
 def is_literal(pattern: str) -> bool:
@@ -172,8 +179,8 @@ def spans_segments(wildcard: str) -> bool:
 def template_expression(template: str, segment: str = "[^/]+") -> str:
     """Return the regular expression of a path pattern that is neither negated nor one already."""
     return "(?s)" + "".join(
-        (".*" if spans_segments(each) else segment) if index % 2 else re.escape(each)
-        for index, each in enumerate(WILDCARD.split(template))
+        (".*" if spans_segments(part) else segment) if index % 2 else re.escape(part)
+        for index, part in enumerate(WILDCARD.split(template))
     )
 
 
@@ -239,7 +246,7 @@ def _header_test(name: str, test: ValueTest) -> Predicate:
 
 
 def _ip_test(networks: Sequence[str]) -> Predicate:
-    parsed = [network_in(each, strict=False) for each in networks]
+    parsed = [network_in(network, strict=False) for network in networks]
 
     @lru_cache(maxsize=1024)
     def inside(text: str) -> bool:

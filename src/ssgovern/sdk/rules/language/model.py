@@ -564,7 +564,7 @@ class ConsumerRule(Rule):
 
 def captured_path(match: Match) -> str:
     """Return the pattern whose wildcards a rewrite can use, or "" if there is not exactly one."""
-    wanted = [each for each in match.path if each[:1] != "!"]
+    wanted = [pattern for pattern in match.path if pattern[:1] != "!"]
     return wanted[0] if len(wanted) == 1 and wanted[0][:1] != "~" else ""
 
 
@@ -577,22 +577,24 @@ def swapped_prefixes(entry: EntryRule) -> tuple[str, str] | None:
     if not entry.rewrite:
         return entry.strip, base
     paths = captured_path(entry.match), entry.rewrite
-    if not all(each.endswith("/*") and not {*each[:-1]} & {*"*{"} for each in paths):
+    if not all(path.endswith("/*") and not {*path[:-1]} & {*"*{"} for path in paths):
         return None
     return paths[0][:-2], base + paths[1][:-2]
 
 
 def path_prefixes(match: Match) -> list[str]:
     """Return the texts, each ending with `/`, after which any rest of a path fits a match."""
-    if match.any or match.not_ or match.rpc or any(each[:1] == "!" for each in match.path):
+    if match.any or match.not_ or match.rpc or any(pattern[:1] == "!" for pattern in match.path):
         return []
-    starts = (each[:-1] for each in match.path or ("/*",) if each.endswith("/*"))
-    return [each for each in starts if each[0] == "/" and not {*each} & {*"*{;%"}]
+    starts = (pattern[:-1] for pattern in match.path or ("/*",) if pattern.endswith("/*"))
+    return [start for start in starts if start[0] == "/" and not {*start} & {*"*{;%"}]
 
 
 def matches_of(rule: Rule) -> Iterator[Match]:
     """Yield the matches of a rule, at any depth."""
-    left = [each.match for each in rule.enter] if isinstance(rule, LaneRule) else [rule.match]
+    left = (
+        [entrance.match for entrance in rule.enter] if isinstance(rule, LaneRule) else [rule.match]
+    )
     while left:
         match = left.pop()
         yield match
@@ -632,7 +634,9 @@ class RuleDocument:
 
 def document_title(service: str, kind: str, part: str) -> str:
     """Return the name by which people and `Rule.document` refer to a document."""
-    return ".".join(each for each in ("" if kind == "lane" else service, kind, part) if each)
+    return ".".join(
+        segment for segment in ("" if kind == "lane" else service, kind, part) if segment
+    )
 
 
 def in_order(documents: Iterable[RuleDocument]) -> list[Rule]:
@@ -647,7 +651,7 @@ def in_order(documents: Iterable[RuleDocument]) -> list[Rule]:
         for document in documents
         for rule in document.rules
     ]
-    return [rule for _, rule in sorted(ranked, key=lambda each: each[0])]
+    return [rule for _, rule in sorted(ranked, key=lambda entry: entry[0])]
 
 
 _R = TypeVar("_R", bound=Rule)

@@ -96,12 +96,15 @@ def _closed_document(data: Any, reason: str) -> RuleDocument | None:
 def _with_matches(data: Any, change: Callable[[dict[str, Any]], None], name: str = "") -> Any:
     """Return a copy of a document's data in which `change` has edited every match."""
     if isinstance(data, list):
-        return [_with_matches(each, change, name) for each in data]
+        return [_with_matches(element, change, name) for element in data]
     if not isinstance(data, dict):
         return data
     is_match = name in ("match", "any", "not")
     inner = ("any", "not") if is_match else ("rules", "enter", "match")
-    copy = {k: _with_matches(each, change, k) if k in inner else each for k, each in data.items()}
+    copy = {
+        k: _with_matches(element, change, k) if k in inner else element
+        for k, element in data.items()
+    }
     if is_match:
         change(copy)
     return copy
@@ -172,17 +175,17 @@ def _document(data: object) -> tuple[RuleDocument, list[RuleSyntaxError]]:
     hosts = {"hosts": tuple(sorted({*given["hosts"]}))} if "hosts" in given else {}
     rules: dict[str, model.Rule] = {}
     faults: list[RuleSyntaxError] = []
-    for index, each in enumerate(given["rules"]):
+    for index, raw_rule in enumerate(given["rules"]):
         place: dict[str, Any] = {"document": empty.title, "position": index + 1, **hosts}
         try:
             with inside("rules", index):
-                rule = replace(_rule(empty.kind, each), **place)
+                rule = replace(_rule(empty.kind, raw_rule), **place)
                 if rules.setdefault(rule.id, rule) is not rule:
                     raise RuleSyntaxError(InputProblem.SAME_NAME(rule.id), "name")
         except RuleSyntaxError as fault:
             faults.append(fault)
             if empty.kind == "entry":
-                closed = entry_parsing.closed_entry(each, str(fault), RULE)
+                closed = entry_parsing.closed_entry(raw_rule, str(fault), RULE)
                 rules[f"closed {index}"] = replace(closed, **place)
     return replace(empty, rules=tuple(rules.values())), faults
 

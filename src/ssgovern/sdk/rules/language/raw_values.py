@@ -41,19 +41,21 @@ class QueryValue(NamedTuple):
 
 def query_names(name: str) -> list[str]:
     """Return the ways in which clients spell a parameter's name."""
-    kept = "".join(each for each in punctuation if each not in "%&=+#")
+    kept = "".join(character for character in punctuation if character not in "%&=+#")
     # Forms encode `~`, and JavaScript's encodeURIComponent leaves the second group.
     found = [quote(name, safe) for safe in ("", "!'()*", "*", kept)]
-    found += [each.replace("~", "%7E") for each in found]
-    found += [re.sub("%..", lambda e: e[0].lower(), each) for each in found]
-    return list(dict.fromkeys([*found, *(each.replace("%20", "+") for each in found)]))
+    found += [spelling.replace("~", "%7E") for spelling in found]
+    found += [re.sub("%..", lambda e: e[0].lower(), spelling) for spelling in found]
+    return list(dict.fromkeys([*found, *(spelling.replace("%20", "+") for spelling in found)]))
 
 
 @lru_cache(maxsize=1024)
 def query_value(patterns: tuple[str, ...]) -> QueryValue:
     """Return the expressions of the encoded values that fit one of the patterns."""
-    writers = (_Writer(_in_query, is_alone=True, is_lenient=each) for each in (False, True))
-    return QueryValue(*(each.one_of(patterns) for each in writers))
+    writers = (
+        _Writer(_in_query, is_alone=True, is_lenient=is_lenient) for is_lenient in (False, True)
+    )
+    return QueryValue(*(writer.one_of(patterns) for writer in writers))
 
 
 @lru_cache(maxsize=1024)
@@ -64,7 +66,7 @@ def cookie_value(patterns: tuple[str, ...]) -> str:
 
 def first_cookie(name: str, value: str) -> str:
     """Return the expression of a `Cookie` header whose first cookie of a name fits `value`."""
-    codes = [f"\\x{each:02x}" for each in name.encode()]
+    codes = [f"\\x{byte:02x}" for byte in name.encode()]
     if len(codes) > _NAME_BYTES_MAX:
         raise ValueError(f"a cookie's name has at most {_NAME_BYTES_MAX} bytes")
     # RE2 has no look-ahead, so another name is spelled out as one that differs at some byte.
@@ -76,8 +78,8 @@ def first_cookie(name: str, value: str) -> str:
 
 
 def _class_of(codes: Iterable[int]) -> str:
-    runs = groupby(enumerate(sorted(codes)), lambda each: each[1] - each[0])
-    spans = [(run[0][1], run[-1][1]) for run in (list(each) for _, each in runs)]
+    runs = groupby(enumerate(sorted(codes)), lambda span: span[1] - span[0])
+    spans = [(run[0][1], run[-1][1]) for run in (list(iterator) for _, iterator in runs)]
     listed = "".join(f"\\x{low:02x}" + f"-\\x{high:02x}" * (high > low) for low, high in spans)
     return f"[{listed}]" if listed else r"[^\x00-\xff]"
 
@@ -88,7 +90,7 @@ def _in_cookie(codes: Iterable[int]) -> str:
 
 def _in_query(codes: Iterable[int]) -> str:
     def digits(values: Iterable[int]) -> str:
-        return _class_of({ord(c) for each in values for c in (_HEX[each], _HEX[each].upper())})
+        return _class_of({ord(c) for byte in values for c in (_HEX[byte], _HEX[byte].upper())})
 
     wanted = {*codes}
     rows: dict[tuple[int, ...], list[int]] = {}
@@ -96,7 +98,7 @@ def _in_query(codes: Iterable[int]) -> str:
         if lows := tuple(low for low in range(16) if 16 * high + low in wanted):
             rows.setdefault(lows, []).append(high)
     # Envoy refuses a query that is not ASCII.
-    raw = {each for each in wanted - {*b"%+"} if each < 0x80} | {*b"+" * (ord(" ") in wanted)}
+    raw = {byte for byte in wanted - {*b"%+"} if byte < 0x80} | {*b"+" * (ord(" ") in wanted)}
     escapes = (f"%{digits(highs)}{digits(lows)}" for lows, highs in rows.items())
     return f"(?:{'|'.join([*[_class_of(raw)] * bool(raw), *escapes]) or _class_of(())})"
 
@@ -110,7 +112,7 @@ class _Writer(NamedTuple):
     is_lenient: bool
 
     def one_of(self, patterns: Iterable[str]) -> str:
-        return "|".join(f"(?:{self._pattern(each)})" for each in patterns)
+        return "|".join(f"(?:{self._pattern(pattern)})" for pattern in patterns)
 
     def _pattern(self, pattern: str) -> str:
         rest = ""
@@ -166,7 +168,9 @@ class _Writer(NamedTuple):
             # A tenth of the exact form's size. No character begins with a byte that continues one.
             yield f"{self.spell(range(0xC2, 0xF5))}{self.spell(range(0x80, 0xC0))}+"
         else:
-            for ranges in (each for low, high in spans for each in byte_ranges(low, high)):
+            for ranges in (
+                byte_range for low, high in spans for byte_range in byte_ranges(low, high)
+            ):
                 yield "".join(self.spell(range(low, high + 1)) for low, high in ranges)
         if self.is_lenient:
             yield from ["%"] * fits(ord("%"))

@@ -54,7 +54,10 @@ def _character(part: str, repeats: bool) -> str:
     if len(part) == 1 and part != ".":
         return f"(?-i:{part})"
     fits = re.compile(part, re.ASCII).fullmatch
-    named = [*map(ord, part), *(int(each, 16) for each in re.findall(r"\\x([0-9a-fA-F]{2})", part))]
+    named = [
+        *map(ord, part),
+        *(int(digits, 16) for digits in re.findall(r"\\x([0-9a-fA-F]{2})", part)),
+    ]
     steps = sorted({*LENGTH_STEPS, *(n + i for n in named for i in (0, 1) if n >= 0x80)})
     spans = [(low, end - 1) for low, end in pairwise(steps) if fits(chr(low))]
     if not spans or (repeats and len(spans) == len(steps) - 1 and part.isascii()):
@@ -74,7 +77,7 @@ def _character(part: str, repeats: bool) -> str:
 
 def byte_ranges(low: int, high: int) -> Iterator[list[tuple[int, int]]]:
     """Yield sequences of byte ranges for code points that all have the same number of bytes."""
-    first, last = (chr(each).encode(errors="surrogatepass") for each in (low, high))
+    first, last = (chr(code_point).encode(errors="surrogatepass") for code_point in (low, high))
     for tail in (2 ** (6 * size) - 1 for size in range(1, len(first))):
         # Split the range until each byte varies independently of the others.
         if low | tail != high | tail and (low & tail or ~high & tail):

@@ -65,10 +65,10 @@ def fits(
     fits_one: Callable[[str, str | None], bool] = fits_pattern,
 ) -> bool:
     """Whether a value fits no negated pattern, and fits a plain pattern if there are any."""
-    wanted = [each for each in patterns if not each.startswith("!")]
-    if any(fits_one(each[1:], value) for each in patterns if each.startswith("!")):
+    wanted = [pattern for pattern in patterns if not pattern.startswith("!")]
+    if any(fits_one(pattern[1:], value) for pattern in patterns if pattern.startswith("!")):
         return False
-    return not wanted or any(fits_one(each, value) for each in wanted)
+    return not wanted or any(fits_one(pattern, value) for pattern in wanted)
 
 
 def has_labels(wanted: Labels, labels: Mapping[str, str]) -> bool:
@@ -86,12 +86,14 @@ def holds(match: Match, request: RequestFacts) -> bool:
         and fits(match.path, request.path or None, fits_path)
         and fits(match.rpc, request.rpc or None)
         and fits(match.lane, request.lane or None)
-        and all(fits(each, request.header(name)) for name, each in match.headers)
-        and all(fits(each, request.query(name)) for name, each in match.query)
-        and all(fits(each, request.cookie(name)) for name, each in match.cookies)
+        and all(fits(patterns, request.header(name)) for name, patterns in match.headers)
+        and all(fits(patterns, request.query(name)) for name, patterns in match.query)
+        and all(fits(patterns, request.cookie(name)) for name, patterns in match.cookies)
         and has_labels(match.keys, request.keys)
-        and (not match.ip or any(address and address in ip_network(each) for each in match.ip))
-        and (not match.any or any(holds(each, request) for each in match.any))
+        and (
+            not match.ip or any(address and address in ip_network(network) for network in match.ip)
+        )
+        and (not match.any or any(holds(alternative, request) for alternative in match.any))
         and (match.not_ is None or not holds(match.not_, request))
     )
 
@@ -152,7 +154,7 @@ def decide(
     scope, in_scope = _scope(rules, request.lane, speaking)
     route = _first(rules.routes, request)
     breakers = {
-        level: _first([each for each in rules.breakers if each.level == level], request)
+        level: _first([breaker for breaker in rules.breakers if breaker.level == level], request)
         for level in ("service", "method", "instance")
     }
     return RuleDecision(
@@ -208,23 +210,29 @@ def _chance(lane: LaneRule, entrance: LaneEntrance, request: RequestFacts, at: s
 def _scope(
     rules: RuleSet, name: str, instances: Sequence[Instance]
 ) -> tuple[str, tuple[Instance, ...]]:
-    lane = next((each for each in rules.lanes if each.name == name), None)
+    lane = next((rule for rule in rules.lanes if rule.name == name), None)
 
     def is_member(labels: Mapping[str, str]) -> bool:
         return labels.get("lane") == name if lane is None else has_labels(lane.members, labels)
 
     def is_baseline(labels: Mapping[str, str]) -> bool:
-        in_lanes = (has_labels(each.members, labels) for each in rules.lanes)
+        in_lanes = (has_labels(rule.members, labels) for rule in rules.lanes)
         return not labels.get("lane") and not any(in_lanes)
 
     tests: dict[str, Callable[[Mapping[str, str]], bool]]
     tests = {"lane": is_member, "baseline": is_baseline, "all": matching.always}
-    available = [each for each in instances if each.available]
+    available = [instance for instance in instances if instance.available]
     if lane is not None and lane.otherwise == "fail":
-        return "lane", tuple(each for each in available if is_member(matching.labels_of(each)))
-    usable = available or [each for each in instances if replace(each, healthy=True).available]
+        return "lane", tuple(
+            instance for instance in available if is_member(matching.labels_of(instance))
+        )
+    usable = available or [
+        instance for instance in instances if replace(instance, healthy=True).available
+    ]
     for scope in ("lane", "baseline", "all") if name else ("baseline", "all"):
-        if found := tuple(each for each in usable if tests[scope](matching.labels_of(each))):
+        if found := tuple(
+            instance for instance in usable if tests[scope](matching.labels_of(instance))
+        ):
             return scope, found
     return "all", ()
 
@@ -235,14 +243,16 @@ def _ways(
     portions = route.split or (SplitSide(to=route.to, weight=1),)
     if value := _value_of(route.sticky, request):
         portions = (portions[matching.portion_at(portions, matching.sticky_point(value))],)
-    total = sum(each.weight for each in portions)
-    return tuple(_way(route, each, each.weight / total, scope) for each in portions if each.weight)
+    total = sum(side.weight for side in portions)
+    return tuple(_way(route, side, side.weight / total, scope) for side in portions if side.weight)
 
 
 def _way(
     route: RouteRule, portion: SplitSide, share: float, scope: tuple[Instance, ...]
 ) -> RouteBranch:
-    chosen = tuple(each for each in scope if has_labels(portion.to, matching.labels_of(each)))
+    chosen = tuple(
+        instance for instance in scope if has_labels(portion.to, matching.labels_of(instance))
+    )
     if route.otherwise == "fail":
         return RouteBranch(
             share=share, to=portion.to, instances=tuple(e for e in chosen if e.available)

@@ -56,7 +56,7 @@ def serving_at(service: str, host: str, port: int) -> str:
 
 def place_in(roles: Collection[str], service: str) -> StatedPlace | None:
     """Return where a client with these roles serves a service, or None if it does not."""
-    for name, *values in (each.split(":") for each in roles):
+    for name, *values in (role.split(":") for role in roles):
         if name == "serves" and len(values) == 3 and values[0] == checksum(service):
             return StatedPlace(values[1], int(values[2]) if values[2].isdecimal() else 0)
     return None

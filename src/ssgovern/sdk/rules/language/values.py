@@ -86,7 +86,7 @@ class RuleSyntaxError(ValueError):
         """Whether the last key of the path is at fault, rather than its value."""
 
     def __str__(self) -> str:
-        steps = (f"[{each + 1}]" if isinstance(each, int) else f".{each}" for each in self.path)
+        steps = (f"[{step + 1}]" if isinstance(step, int) else f".{step}" for step in self.path)
         where = "".join(steps).removeprefix(".")
         return InputProblem.IN_FIELD(self.problem, field=where) if where else self.problem
 
@@ -226,9 +226,9 @@ def several[T](read: Read[T], *, may_be_empty: bool = False) -> Read[tuple[T, ..
         if not (value or may_be_empty):
             raise RuleSyntaxError("the list is empty: add a value, or remove the field")
         found = []
-        for index, each in enumerate(value):
+        for index, element in enumerate(value):
             with inside(index):
-                found.append(read(each))
+                found.append(read(element))
         return tuple(found)
 
     return Reader(read_all, read.fields if isinstance(read, Reader) else None, is_many=True)
@@ -241,12 +241,12 @@ def by_name[T](read_name: Read[str], read: Read[T]) -> Read[tuple[tuple[str, T],
         if not isinstance(value, dict):
             raise expected("a mapping of names to values", value)
         found: dict[str, T] = {}
-        for given, each in value.items():
+        for given, element in value.items():
             with inside(given):
                 name = read_name(given)
                 if name in found:
                     raise RuleSyntaxError(f"{name} is given twice", is_name=True)
-                found[name] = read(each)
+                found[name] = read(element)
         return tuple((name, found[name]) for name in sorted(found))
 
     return Reader(read_all, is_many=True)
@@ -257,13 +257,13 @@ def read_fields(value: object, fields: Fields, required: Sequence[str] = ()) -> 
     if not isinstance(value, dict):
         raise expected(f"a mapping with fields such as {', '.join(list(fields)[:3])}", value)
     found = {}
-    for name, each in value.items():
+    for name, element in value.items():
         if name not in fields:
             hint = suggestion(str(name), list(fields))
             raise RuleSyntaxError(InputProblem.UNKNOWN_FIELD(hint), name, is_name=True)
         attribute, read, *_ = fields[name]
         with inside(name):
-            found[attribute] = read(each)
+            found[attribute] = read(element)
     for name in required:
         if name not in value:
             raise RuleSyntaxError(InputProblem.MISSING(field=name))

@@ -53,9 +53,9 @@ class CounterEstimates:
     def configure(self, rule: LimitRule) -> None:
         """Follow a new version of the rule. The counts stay."""
         self._alone, self.bucket = rule.alone, Bucket.of(rule)
-        for each in self._known.values():
-            each.used = min(each.used, self.bucket.capacity)
-            each.used_alone = min(each.used_alone, self.bucket.capacity)
+        for estimate in self._known.values():
+            estimate.used = min(estimate.used, self.bucket.capacity)
+            estimate.used_alone = min(estimate.used_alone, self.bucket.capacity)
 
     def of(self, counter: bytes, now_s: float) -> CounterEstimate:
         """Return a counter's estimate, brought up to date."""

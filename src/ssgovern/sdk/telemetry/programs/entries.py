@@ -155,4 +155,4 @@ class EntrySplitter:
             lines[-1], *texts = _UNINDENTED.split(lines[-1])
         texts.insert(0, "\n".join(lines))
         self._lines, self._chars, self._expected = [], 0, ""
-        return [LogEntry(each.rstrip(), self._first_s) for each in texts if each]
+        return [LogEntry(text.rstrip(), self._first_s) for text in texts if text]

@@ -90,14 +90,16 @@ class FollowedFile:
         with Path(path).open("rb") as other:
             head = other.read(_MARK_BYTES)
         heads = filter(None, (self._head, self._former_head))
-        return any(head.startswith(each) or each.startswith(head) for each in heads)
+        return any(
+            head.startswith(known_head) or known_head.startswith(head) for known_head in heads
+        )
 
 
 class LogFiles:
     """The files that are followed. Problems are passed to `announce`, each once."""
 
     def __init__(self, patterns: Sequence[str], announce: Callable[[str], None]) -> None:
-        self._patterns = [os.path.abspath(os.path.expanduser(each)) for each in patterns]
+        self._patterns = [os.path.abspath(os.path.expanduser(pattern)) for pattern in patterns]
         self._unmatched, self._began_s = set(self._patterns), 0.0
         self._announce = announce
         self._announced: set[str] = set()
@@ -116,7 +118,7 @@ class LogFiles:
                 self._open(path, key, is_first=is_first)
             if key in self.followed:
                 self.followed[key].active_s = now_s
-        gone = [key for key, each in self.followed.items() if now_s - each.active_s > _LINGER_S]
+        gone = [key for key, file in self.followed.items() if now_s - file.active_s > _LINGER_S]
         for key in gone:
             self.followed[key].close()
         return [self.followed.pop(key) for key in gone]
@@ -126,7 +128,7 @@ class LogFiles:
             self.complain(f"only {limits.RUN_FILES_MAX} log files are read: narrow --log-file")
             return
         try:
-            is_old = is_first or any(each.has_copy_at(path) for each in self.followed.values())
+            is_old = is_first or any(file.has_copy_at(path) for file in self.followed.values())
             self.followed[key] = FollowedFile(path, from_end=is_old)
         except OSError as error:
             self.complain(f"cannot read {path}: {error.strerror}")
@@ -155,5 +157,5 @@ class LogFiles:
 
     def close(self) -> None:
         """Close all files."""
-        for each in self.followed.values():
-            each.close()
+        for file in self.followed.values():
+            file.close()

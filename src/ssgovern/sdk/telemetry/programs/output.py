@@ -132,4 +132,7 @@ def tap_output() -> dict[int, OutputTap]:
             found[target] = os.fstat(target)
     if len(found) == 2 and os.path.samestat(found[1], found[2]):
         return dict.fromkeys(found, OutputTap("output", 1))
-    return {each: OutputTap("stdout" if each == 1 else "stderr", each) for each in found}
+    return {
+        descriptor: OutputTap("stdout" if descriptor == 1 else "stderr", descriptor)
+        for descriptor in found
+    }

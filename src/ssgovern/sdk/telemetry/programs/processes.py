@@ -69,6 +69,8 @@ def _from_proc(root: int) -> Iterator[_Usage]:
 def _from_psutil(root: int) -> Iterator[_Usage]:
     if (psutil := psutil_or_none()) is not None:
         with suppress(psutil.Error):
-            for each in (process := psutil.Process(root), *process.children(recursive=True)):
-                cpu_s = sum(each.cpu_times()[:4])
-                yield _Usage(cpu_s, each.memory_info().rss, each.num_threads(), each.num_fds())
+            for member in (process := psutil.Process(root), *process.children(recursive=True)):
+                cpu_s = sum(member.cpu_times()[:4])
+                yield _Usage(
+                    cpu_s, member.memory_info().rss, member.num_threads(), member.num_fds()
+                )

@@ -27,7 +27,7 @@ def exports_logs(command: Sequence[str], environ: Mapping[str, str]) -> bool:
         return "otlp" in exporters
     words = " ".join((*command, environ.get("JAVA_TOOL_OPTIONS", ""))).lower().split()
     if any(
-        each.startswith("-javaagent:") and ("otel" in each or "opent" in each) for each in words
+        word.startswith("-javaagent:") and ("otel" in word or "opent" in word) for word in words
     ):
         return "-dotel.logs.exporter=none" not in words
     return (

@@ -235,7 +235,7 @@ class ProgramReporter:
         left: list[_Source] = []
         for source in sources:
             # A rotated file is read to its end before the file that took its name.
-            if any(each.name == source.name for each in left) or self._read_chunk(source):
+            if any(other.name == source.name for other in left) or self._read_chunk(source):
                 left.append(source)
         return left
 
@@ -297,7 +297,7 @@ class ProgramReporter:
             self._claim.release()
             return
         readings, machine = program.read(now_s), self._machine.read(now_s)
-        cluster = min((each.id for each in self._finder.endpoints), default="")
+        cluster = min((endpoint.id for endpoint in self._finder.endpoints), default="")
         scope = f"{cluster} {self._registry.namespace} {self._machine_name}"
         if cluster and self._sender.is_accepted and self._claim.acquire(scope):
             readings += machine

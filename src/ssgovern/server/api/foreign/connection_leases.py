@@ -86,7 +86,7 @@ class ConnectionLeases:
         is_postponed = self._loop.time() < self._postponed_until_s
         if not is_postponed and len(self._leaving) <= len(self._connected):
             return ()
-        return (name.holder for each in self._leaving for name in islice(each.leases(), 1))
+        return (name.holder for holder in self._leaving for name in islice(holder.leases(), 1))
 
     def postpone_removals(self, seconds: float) -> None:
         """Let no grace period end within this time. The leases may still expire."""
@@ -138,7 +138,7 @@ class ConnectionLeases:
                 del self._leaving[holder]
                 self._cut_off.pop(holder, None)
             try:
-                await write_all([each for holder in lost for each in holder.removals()])
+                await write_all([removal for holder in lost for removal in holder.removals()])
             except SsGovernError as error:
                 _logger.info("instances of a lost connection are left to expire: %s", error)
 

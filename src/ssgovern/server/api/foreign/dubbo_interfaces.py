@@ -70,14 +70,14 @@ class DubboInterfaces:
         if overrides is None:
             return instance
         instance = model_pb2.Instance.FromString(instance.SerializeToString())
-        for each in overrides.values():
-            if each.weight is not None and "weight" not in instance.metadata:
+        for override in overrides.values():
+            if override.weight is not None and "weight" not in instance.metadata:
                 # Dubbo 3 ignores all weights unless the first provider in its list states one.
                 instance.metadata["weight"] = _DUBBO_WEIGHT
-            if instance.port in each.ports and folded(instance.host) == folded(each.host):
-                instance.out_of_service |= each.out_of_service
-                if each.weight is not None and not instance.own.HasField("weight"):
-                    instance.own.weight, instance.weight = instance.weight, each.weight
+            if instance.port in override.ports and folded(instance.host) == folded(override.host):
+                instance.out_of_service |= override.out_of_service
+                if override.weight is not None and not instance.own.HasField("weight"):
+                    instance.own.weight, instance.weight = instance.weight, override.weight
         return instance
 
     def _on_instances(
@@ -86,13 +86,13 @@ class DubboInterfaces:
         if key.service.startswith(PROVIDERS_PREFIX):
             self._on_interface(key, upserted)
             return
-        for each in removed:
-            if each.id in self._overrides.get(key.service, ()):
-                self._expiries[key.service, each.id] = asyncio.get_running_loop().call_later(
-                    _OUTLIVES_S, self._set, key.service, each.id, None
+        for instance in removed:
+            if instance.id in self._overrides.get(key.service, ()):
+                self._expiries[key.service, instance.id] = asyncio.get_running_loop().call_later(
+                    _OUTLIVES_S, self._set, key.service, instance.id, None
                 )
-        for each in upserted:
-            self._set(key.service, each.id, _override_of(each))
+        for instance in upserted:
+            self._set(key.service, instance.id, _override_of(instance))
 
     def _on_interface(self, key: ServiceKey, upserted: list[model_pb2.Instance]) -> None:
         known = self._applications.setdefault(key, set())

@@ -101,9 +101,9 @@ def _check_depth(value: object) -> None:
     level = [value]
     for _ in range(limits.FOREIGN_JSON_DEPTH_MAX):
         parts = (
-            each.values() if isinstance(each, dict) else each
-            for each in level
-            if isinstance(each, dict | list)
+            container.values() if isinstance(container, dict) else container
+            for container in level
+            if isinstance(container, dict | list)
         )
         level = [child for part in parts for child in part]
     if level:
@@ -235,7 +235,7 @@ def _writable_cycle(request: Request) -> RequestResponseCycle | None:
 
 
 def _encoded(response: Response, default_headers: Iterable[tuple[bytes, bytes]]) -> bytes:
-    head = [b"%b: %b\r\n" % each for each in (*default_headers, *_headers(response))]
+    head = [b"%b: %b\r\n" % header for header in (*default_headers, *_headers(response))]
     return b"".join((STATUS_LINE[response.status], *head, b"\r\n", response.body))
 
 

@@ -144,7 +144,7 @@ class InstanceWriter:
 
         Every error is an outcome, because an error in a protocol's task would stop the node.
         """
-        leases = [(each.key, self._lease(each)) for each in names]
+        leases = [(name.key, self._lease(name)) for name in names]
         try:
             return await self._registrar.renew_all(leases, of_connections=True)
         except SsGovernError as error:

@@ -138,11 +138,13 @@ class PortClients:
     def readers_of(self, topic: ServiceKey, port: str) -> Iterator[applied_pb2.ServiceSubscriber]:
         """Yield the clients that poll or watch a topic."""
         prefixes = (topic.service[:end] for end in range(len(topic.service) + 1))
-        covering = {topic, *(under(topic._replace(service=each)) for each in prefixes)}
-        found = [each for each in self.watchers() if not covering.isdisjoint(each.topics())]
+        covering = {topic, *(under(topic._replace(service=prefix)) for prefix in prefixes)}
+        found = [
+            watcher for watcher in self.watchers() if not covering.isdisjoint(watcher.topics())
+        ]
         now_s, title = self._now_s(), _TITLES.get(port, port.title())
         for client, known in self._reads.items():
-            if any(known[each] > now_s for each in covering.intersection(known)):
+            if any(known[key] > now_s for key in covering.intersection(known)):
                 found.append(PortReader(*client, tuple))
         for application, address, stated, _, connection_id in found:
             name = "".join(filter(str.isprintable, application))
@@ -171,7 +173,7 @@ class PortClients:
         """Yield each client with the milliseconds since its last request; 0 if it is connected."""
         now_s = self._now_s()
         for source in self.connected:
-            yield from ((each.shortened(), 0) for each in source())
+            yield from ((client.shortened(), 0) for client in source())
         yield from self._requests.listed(now_s)
         yield from self._logins.listed(now_s)
 
@@ -198,7 +200,7 @@ class _RecentClients:
             self.lacking_until_s = seen_s.popitem(last=False)[1] + self._kept_ms / 1000.0
 
     def listed(self, now_s: float) -> Iterator[tuple[SeenClient, int]]:
-        for each, seen_s in reversed(self._seen_s.items()):
+        for client, seen_s in reversed(self._seen_s.items()):
             if (idle_ms := int((now_s - seen_s) * 1000.0) + 1) > self._kept_ms:
                 return
-            yield each, idle_ms
+            yield client, idle_ms

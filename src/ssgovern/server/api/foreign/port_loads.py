@@ -47,13 +47,13 @@ def surplus(protocol: str, own: PortLoad, others: Sequence[PortLoad]) -> int:
     # Clients that lack a node's address would be passed back and forth among the other nodes.
     others = [e for e in others if e.connections[protocol] or e.ready_ms < limits.UNUSED_AFTER_MS]
     loads = [own, *others]
-    if not own.ready_ms or any(each.is_overloaded for each in loads):
+    if not own.ready_ms or any(load.is_overloaded for load in loads):
         return 0
     # An imbalance that outlasts the window is the clients' own choice of addresses.
-    if all(each.ready_ms > limits.REBALANCE_MS for each in others):
+    if all(load.ready_ms > limits.REBALANCE_MS for load in others):
         return 0
     mine = own.connections[protocol]
-    share = sum(each.connections[protocol] for each in loads) / len(loads)
+    share = sum(load.connections[protocol] for load in loads) / len(loads)
     if mine <= max(share * _TOLERATED_SHARE, share + TOLERATED_CLIENTS):
         return 0
     return int(mine - share)
@@ -132,7 +132,7 @@ class PortLoads:
     async def serving(self, protocol: str, nodes: Iterable[NodeId]) -> list[PortLoad]:
         """Return the state of those of `nodes` that are ready, and have a protocol's TCP port."""
         loads = await self._exchange(nodes)
-        return [each for each in loads if each.ready_ms and protocol in each.connections]
+        return [load for load in loads if load.ready_ms and protocol in load.connections]
 
     async def run(self) -> None:
         """Announce this node's load and track its readiness, until cancelled."""

@@ -42,7 +42,7 @@ class PortSubscriber:
     def confirmation(self, topic: ServiceKey) -> Confirmation | None:
         """Return the position of a topic's copy, or None if no port can read one."""
         for watch in () if self._cache.relay is None else self._cache.relay.watches.covering(topic):
-            if watch.is_loaded and any(isinstance(it, CachedTopic) for it in watch.readers):
+            if watch.is_loaded and any(isinstance(reader, CachedTopic) for reader in watch.readers):
                 view = watch.views.get(topic)
                 return Confirmation(ORIGIN if view is None else view.position)
         return None

@@ -166,7 +166,7 @@ class CachedTopic[M: Message](CacheEntry):
 
     def copies(self) -> Iterator[TopicCopy[M]]:
         """Yield the topics that have documents. Do not await while iterating."""
-        return (each for each in self._copies.values() if not each.is_empty)
+        return (topic_copy for topic_copy in self._copies.values() if not topic_copy.is_empty)
 
     async def changed(self) -> None:
         """Wait for the next change, or the end of the subscription. The caller sets the timeout."""
@@ -253,7 +253,7 @@ class PortTopics[M: Message]:
         """Return the ports whose clients have recently read or follow a topic."""
         found = self._topics.entries.get(key), self._groups.entries.get(_group_of(key))
         readers = [e.readers.get(name, {}) for e in found if e for name in ("", key.service)]
-        return sorted({port for each in readers for port in each} - {""})
+        return sorted({port for ports in readers for port in ports} - {""})
 
     def note_reader(self, topic: CachedTopic[M], name: str = "") -> None:
         """Record that a client of this port was given a subscription's topics, or the named one."""
@@ -357,8 +357,8 @@ class PortTopics[M: Message]:
             # The service may be newer than the backup.
             return self.has_unclaimed()
         if awaits_owners not in service.rendered:
-            encoded = [each.encoded for each in service.documents]
-            may_wait = any(_UNHEALTHY in each for each in encoded)
+            encoded = [document.encoded for document in service.documents]
+            may_wait = any(_UNHEALTHY in document for document in encoded)
             service.is_settled = not (may_wait and awaits_owners(list(read_instances(encoded))))
             service.rendered[awaits_owners] = True
         return not service.is_settled

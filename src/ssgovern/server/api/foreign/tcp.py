@@ -121,7 +121,7 @@ class TcpPort:
 
     def clients(self) -> Iterator[SeenClient]:
         """Yield the clients that the protocol has described."""
-        return (each.seen for each in self._connections if each.seen is not None)
+        return (connection.seen for connection in self._connections if connection.seen is not None)
 
     @asynccontextmanager
     async def serving(self, access: Access, fitness: Fitness) -> AsyncIterator[None]:
@@ -170,8 +170,16 @@ class TcpPort:
 
     def _send_away(self, dismissals: Dismissals) -> None:
         before_s = dismissals.fitness.now_s() - limits.DISMISSAL_AGE_MS / 1000.0
-        settled = [each for each in self._connections if each.opened_s < before_s]
-        due = (each for each in settled if dismissals.is_due(each.address, each.opened_s))
+        settled = [
+            tcp_connection
+            for tcp_connection in self._connections
+            if tcp_connection.opened_s < before_s
+        ]
+        due = (
+            tcp_connection
+            for tcp_connection in settled
+            if dismissals.is_due(tcp_connection.address, tcp_connection.opened_s)
+        )
         for connection in islice(due, limits.DISMISSALS_PER_CHECK_MAX):
             connection.send_away()
 

@@ -78,7 +78,7 @@ class Home:
         known = {key: MinPosition(position, now_s) for key, position in positions.items()}
         if (followed := self.copies.ready(relayed, known)) is not None:
             connection.host.push.applied.absences.forget(connection.who.session_id, target)
-            return [each.key for each in followed.topics()]
+            return [topic.key for topic in followed.topics()]
         held = partial(self._hold, connection, request_id, request, relayed, known)
         _answer_later(connection, MessageType.SUBSCRIBE, request_id, held)
         return None
@@ -113,12 +113,12 @@ class Home:
                 # The client's time to reach another node begins only now.
                 _note_absent(connection, validation.subscription(request, None)[0])
             raise
-        for each in request.known:
-            key = key_from_wire(each.service)
+        for service in request.known:
+            key = key_from_wire(service.service)
             topic = followed.topic(key)
             if topic is not None and topic.position < known[key].position:
                 # The holder lags too. The client notices that by itself, and asks again.
-                each.epoch, each.revision = ORIGIN
+                service.epoch, service.revision = ORIGIN
         # From the beginning, because the client's rights may have changed meanwhile.
         connection.on_frame((Kind.REQUEST, 0, MessageType.SUBSCRIBE, request_id, encode(request)))
 
@@ -133,7 +133,11 @@ class Home:
         targets = dict.fromkeys(unfed)
         for connection in self._subscribed():
             subscriptions = connection.subscriptions.items()
-            if ids := [each for each, target in subscriptions if _relay_target(target) in targets]:
+            if ids := [
+                subscription_id
+                for subscription_id, target in subscriptions
+                if _relay_target(target) in targets
+            ]:
                 body = encode(native_pb2.Interrupted(subscription_ids=ids))
                 connection.host.push.notify(connection, MessageType.INTERRUPTED, body)
 

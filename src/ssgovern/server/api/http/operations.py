@@ -147,7 +147,7 @@ _OF_NODES = (
 
 def _with_right(operation: Operation) -> Operation:
     if operation.guards:
-        rights = (right for each in operation.guards for right in (each.right, each.other_right))
+        rights = (right for guard in operation.guards for right in (guard.right, guard.other_right))
         action, *others = dict.fromkeys(filter(None, rights))
         if "Lease" in operation.headers:
             return replace(operation, action=action, action_as_owner=next(iter(others), None))
@@ -158,6 +158,8 @@ def _with_right(operation: Operation) -> Operation:
 
 
 _OF_CAPABILITIES = (
-    each for _, table in with_component(NodeComponents, lambda e: e.http) for each in table
+    operation
+    for _, table in with_component(NodeComponents, lambda e: e.http)
+    for operation in table
 )
 OPERATIONS = tuple(map(_with_right, (*_OF_CAPABILITIES, *_OF_NODES)))

@@ -50,9 +50,11 @@ def reference_policy() -> str:
 def reference_page(operations: Iterable[Operation]) -> bytes:
     """Render the API reference page as HTML."""
     described, types = list(operations), dict[str, _Schema]()
-    articles = [_article(each, types) for each in described]
+    articles = [_article(operation, types) for operation in described]
     articles += (_type_article(name, types[name]) for name in sorted(types))
-    links = " ".join(f'<a href="#{each.id}">{escape(each.id)}</a>' for each in described)
+    links = " ".join(
+        f'<a href="#{operation.id}">{escape(operation.id)}</a>' for operation in described
+    )
     return (
         "<!doctype html><html lang=en><head><meta charset=utf-8>"
         '<meta name=viewport content="width=device-width,initial-scale=1">'
@@ -128,10 +130,10 @@ def _type_of(field: _Schema) -> str:
         return str(field["$ref"]).rpartition("/")[2]
     several = field.get("anyOf")
     if isinstance(several, list):
-        return " or ".join(_type_of(each) for each in several)
+        return " or ".join(_type_of(alternative) for alternative in several)
     values = field.get("enum")
     if isinstance(values, list):
-        return " | ".join(repr(each) for each in values)
+        return " | ".join(repr(value) for value in values)
     items = field.get("items")
     if isinstance(items, dict):
         return f"list of {_type_of(items)}"

@@ -254,7 +254,9 @@ def _wanted(annotation: object) -> tuple[object, tuple[str, ...]]:
     parts = get_args(annotation)
     if get_origin(annotation) is Literal:
         return str, parts
-    return next((each for each in (annotation, *parts) if each in _PLAIN_TYPES), None), ()
+    return next(
+        (candidate for candidate in (annotation, *parts) if candidate in _PLAIN_TYPES), None
+    ), ()
 
 
 async def _read(receive: Receive, most: int) -> bytes:
@@ -298,7 +300,7 @@ def note_changed(scope: Scope, changes: Iterable[Changed]) -> None:
 def actor_of(access: Access | None, scope: Scope, path: str = "") -> Actor:
     """Return the caller of the HTTP API or the console. `path` replaces the audited one."""
     return Actor(
-        access, scope.get(WHO), lambda it: scope.setdefault(PERMITS, []).append((path, it))
+        access, scope.get(WHO), lambda permit: scope.setdefault(PERMITS, []).append((path, permit))
     )
 
 
@@ -310,7 +312,7 @@ def wanted_of(body: Ask) -> list[Changed]:
     for name in body.model_dump(exclude_unset=True):
         value: object = getattr(body, name)
         if isinstance(value, dict):
-            found += [(f"{name}.{key}", "", _shown(each)) for key, each in value.items()]
+            found += [(f"{name}.{key}", "", _shown(element)) for key, element in value.items()]
         else:
             found.append((name, "", _shown(value)))
     return found
@@ -329,7 +331,7 @@ def _shown(value: object) -> str:
 
 def names_tag(if_none_match: str, tag: str) -> bool:
     """Return whether If-None-Match contains a tag, by weak comparison (RFC 9110)."""
-    named = [each.strip().removeprefix("W/") for each in if_none_match.split(",")]
+    named = [part.strip().removeprefix("W/") for part in if_none_match.split(",")]
     return tag in named or "*" in named
 
 

@@ -26,7 +26,7 @@ _REASON_BYTES_MAX = 123
 _HEARTBEAT_BYTES = 6
 """The size of a client's frame without a payload. Its last four bytes are a random mask."""
 _PING_HEAD, _PONG_HEAD = (
-    Frame(it, b"").serialize(mask=True)[:2] for it in (Opcode.PING, Opcode.PONG)
+    Frame(opcode, b"").serialize(mask=True)[:2] for opcode in (Opcode.PING, Opcode.PONG)
 )
 _PONG = Frame(Opcode.PONG, b"").serialize(mask=False)
 _OPEN = protocol.State.OPEN

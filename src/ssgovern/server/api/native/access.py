@@ -107,12 +107,14 @@ def _register(access: Access, principal: Principal | None, body: bytes) -> None:
     if _has_everywhere(principal, "register") and _has_everywhere(principal, "read"):
         return
     request = decode(native_pb2.RegisterRequest, body)
-    for each in request.registrations:
-        _check(access, principal, "register", each.service)
-        if each.instance.HasField("foreign"):
-            access.check_instance(principal, key_from_wire(each.service), each.instance)
+    for registration in request.registrations:
+        _check(access, principal, "register", registration.service)
+        if registration.instance.HasField("foreign"):
+            access.check_instance(
+                principal, key_from_wire(registration.service), registration.instance
+            )
         if request.tell_before:
-            _check(access, principal, "read", each.service)
+            _check(access, principal, "read", registration.service)
 
 
 def _get(access: Access, principal: Principal | None, body: bytes) -> None:

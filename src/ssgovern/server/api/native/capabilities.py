@@ -199,10 +199,13 @@ class NativeRequest[R: Message]:
     def subscribers(self) -> list[tuple[SubscriberIdentity, Collection[Target]]]:
         """Return this node's subscribed clients, each with its subscriptions."""
         host = self._connection.host
-        direct = (each for each in host.subscribed() if each.roles != RELAY_ROLE)
+        direct = (connection for connection in host.subscribed() if connection.roles != RELAY_ROLE)
         return [
-            *((each.who, each.subscriptions.values()) for each in direct),
-            *((each.who, each.topics()) for each in host.push.applied.relay.subscribers()),
+            *((connection.who, connection.subscriptions.values()) for connection in direct),
+            *(
+                (subscriber.who, subscriber.topics())
+                for subscriber in host.push.applied.relay.subscribers()
+            ),
         ]
 
     def keep_unparked(self) -> None:
@@ -347,8 +350,8 @@ class NativeRequest[R: Message]:
 
     def _admit_long_reader(self) -> None:
         readers = self._connection.host.long_readers
-        for each in [each for each in readers if not each.outbound_bytes]:
-            del readers[each]
+        for connection in [peer for peer in readers if not peer.outbound_bytes]:
+            del readers[connection]
         if len(readers) >= limits.LONG_READERS_MAX:
             raise OverloadedError(f"{len(readers)} clients are being sent long content: try again")
         readers[self._connection] = None
@@ -383,8 +386,10 @@ class _OutcomeReply:
 def services(registry: RegistryService) -> dict[str, Any]:
     """Create a node's service object for each capability, by capability name."""
     return {
-        each.name: service(registry)
-        for each, service in with_component(NodeComponents, lambda each: each.service)
+        components.name: service(registry)
+        for components, service in with_component(
+            NodeComponents, lambda components: components.service
+        )
     }
 
 
@@ -392,7 +397,9 @@ def services(registry: RegistryService) -> dict[str, Any]:
 def _operations() -> Mapping[tuple[str, str], NativeOperation[Any]]:
     return {
         (capability.name, name): operation
-        for capability, table in with_component(NodeComponents, lambda each: each.operations)
+        for capability, table in with_component(
+            NodeComponents, lambda components: components.operations
+        )
         for name, operation in table.items()
     }
 

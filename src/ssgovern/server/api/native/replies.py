@@ -91,8 +91,10 @@ class RegisterBatchReply(_WriteReply):
         self._outcomes[proposal] = outcome
         if len(self._outcomes) < len(self._proposals):
             return
-        outcomes = [(each, self._outcomes[each]) for each in self._proposals]
-        results = [encode_result(each, found, self._before(found)) for each, found in outcomes]
+        outcomes = [(pending, self._outcomes[pending]) for pending in self._proposals]
+        results = [
+            encode_result(pending, found, self._before(found)) for pending, found in outcomes
+        ]
         self._connection.in_flight -= 1
         self._connection.reply(_REGISTER, self._request_id, b"".join(results))
 

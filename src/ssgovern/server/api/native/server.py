@@ -92,9 +92,9 @@ class NativeServer:
         **auditing.HANDLERS,
         MessageType.CAPABILITY: capabilities.answer,
         **{
-            type_: each
-            for _, table in with_component(NodeComponents, lambda each: each.handlers)
-            for type_, each in table.items()
+            type_: handler
+            for _, table in with_component(NodeComponents, lambda components: components.handlers)
+            for type_, handler in table.items()
         },
     }
 
@@ -265,9 +265,9 @@ class NativeServer:
         """
         followers = self._map_followers
         affected = [
-            each
-            for each in self._connections
-            if each.subscriptions or each.in_flight or each in followers
+            peer
+            for peer in self._connections
+            if peer.subscriptions or peer.in_flight or peer in followers
         ]
         for connection in affected:
             connection.refuse(error)
@@ -340,7 +340,11 @@ class NativeServer:
         return self._loop.time() * 1000.0
 
     def subscribed(self) -> list[NativeConnection]:
-        return [each for each in self._connections if each.subscriptions and each.session]
+        return [
+            connection
+            for connection in self._connections
+            if connection.subscriptions and connection.session
+        ]
 
     def opened(self, connection: NativeConnection) -> None:
         address = connection.address

@@ -107,14 +107,14 @@ def changes_of(
         whole=found.whole,
         services=[
             raw_pb2.RawDelta(
-                service=key_to_wire(each.key),
-                epoch=each.position.epoch,
-                since=each.since,
-                revision=each.position.revision,
-                upserted=each.upserted,
-                removed=each.removed,
+                service=key_to_wire(delta.key),
+                epoch=delta.position.epoch,
+                since=delta.since,
+                revision=delta.position.revision,
+                upserted=delta.upserted,
+                removed=delta.removed,
             ).SerializeToString()
-            for each in found.services
+            for delta in found.services
         ],
     )
 

@@ -140,7 +140,9 @@ class ServiceCopy(TopicCopy[model_pb2.Instance]):
         """Return the decoded list. It and each instance are the same objects until they change."""
         if (documents := self.documents) is not self._decoded_from:
             known = dict(zip(self._decoded_from, self._instances, strict=True))
-            new = read_instances(it.encoded for it in documents if it not in known)
+            new = read_instances(
+                document.encoded for document in documents if document not in known
+            )
             self._instances = tuple([known.get(document) or next(new) for document in documents])
             self._decoded_from = documents
         return self._instances

@@ -81,7 +81,7 @@ class AuditLog:
                 oldest = next(filter(None, map(_parsed, lines)), None)
                 if oldest is not None and oldest.number < request.before:
                     entries = filter(None, map(_parsed, _candidates(lines, request, tokens)))
-                    matching = [each for each in entries if matches(each, request, tokens)]
+                    matching = [entry for entry in entries if matches(entry, request, tokens)]
                     found, own = found + matching, own + len(matching)
                 await asyncio.sleep(0)
                 if own >= request.limit:
@@ -91,9 +91,9 @@ class AuditLog:
                 ):
                     response.stopped_at_ms = max(response.stopped_at_ms, oldest.time_ms)
                     break
-        found.sort(key=lambda each: -each.number)
+        found.sort(key=lambda entry: -entry.number)
         # Older matches of the other files would make the next page skip what was not searched.
-        covered = [each for each in found if each.time_ms >= response.stopped_at_ms]
+        covered = [entry for entry in found if entry.time_ms >= response.stopped_at_ms]
         response.entries.extend(covered[: request.limit])
         if len(covered) >= request.limit:
             response.stopped_at_ms = 0
@@ -215,9 +215,9 @@ def _candidates(
     """Leave out the lines that cannot match. That is far cheaper than parsing them."""
     for text in ("" if tokens else request.who, request.namespace, request.item, request.service):
         if plain := max(_PLAIN.findall(text), key=len, default="").lower().encode():
-            lines = [each for each in lines if plain in each.lower()]
+            lines = [line for line in lines if plain in line.lower()]
     if request.outcome:
-        lines = [each for each in lines if (b'"outcome": "ok"' in each) == (request.outcome == OK)]
+        lines = [line for line in lines if (b'"outcome": "ok"' in line) == (request.outcome == OK)]
     return lines
 
 

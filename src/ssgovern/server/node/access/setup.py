@@ -72,7 +72,9 @@ def _node_keys(secrets: ClusterSecrets, runtime: Runtime) -> Callable[[], Sequen
 
     def keys() -> Sequence[bytes]:
         if secrets.accepted:
-            return [hmac.digest(each, b"ss-govern access", "sha256") for each in secrets.accepted]
+            return [
+                hmac.digest(secret, b"ss-govern access", "sha256") for secret in secrets.accepted
+            ]
         if not own:
             own.append(runtime.random_bytes(_KEY_BYTES))
         return own

@@ -140,7 +140,7 @@ class Candidate:
             first = Snapshot()
         else:
             first = Snapshot(config=RaftConfig(voters=voters))
-        entries, snapshots = (open_disk(f"{config.data_dir}/{each}") for each in RAFT_FOLDERS)
+        entries, snapshots = (open_disk(f"{config.data_dir}/{folder}") for folder in RAFT_FOLDERS)
         storage, found = await RaftStorage.open(entries, snapshots, me.directory_id, first=first)
         raft = Raft(
             GROUP,

@@ -101,9 +101,11 @@ class Founder:
         decision = decide_founding(
             self._metadata.state, step.cluster_id, self._settings, inherited, self._access
         )
-        brought = [each for each in decision.records if isinstance(each.change, AccessChanged)]
+        brought = [
+            record for record in decision.records if isinstance(record.change, AccessChanged)
+        ]
         try:
-            for records in (*((each,) for each in brought), decision.records[len(brought) :]):
+            for records in (*((record,) for record in brought), decision.records[len(brought) :]):
                 body = encode_entry(records, self._runtime.wall_ms())
                 await self._log.append(body, after=self._metadata.index)
         except SsGovernError as error:

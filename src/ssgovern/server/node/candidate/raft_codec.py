@@ -65,7 +65,7 @@ def config_from_wire(message: peer_pb2.RaftConfig) -> RaftConfig:
     """Convert a protobuf message to a Raft membership configuration. Raises RemoteProtocolError."""
     config = RaftConfig(_ids(message.voters), _ids(message.outgoing), _ids(message.learners))
     for ids in config:
-        if any(one >= other for one, other in pairwise(ids)):
+        if any(node_id >= other for node_id, other in pairwise(ids)):
             raise RemoteProtocolError(f"members that are not sorted: {config!r}")
     if any(node in config.voters for node in config.learners):
         raise RemoteProtocolError(f"a member is both voter and learner: {config!r}")

@@ -621,7 +621,7 @@ class ServerConfig(Section):
     def admin_tokens(self) -> dict[str, bytes]:
         """The hashes of the admin tokens in this node's configuration, by token id."""
         configured = self.access.admin_token_hash
-        pairs = [each.partition(":") for each in configured.split(",")] if configured else []
+        pairs = [part.partition(":") for part in configured.split(",")] if configured else []
         return {id_: bytes.fromhex(hashed) for id_, _, hashed in pairs}
 
     @property
@@ -650,7 +650,9 @@ class ServerConfig(Section):
 def _sections() -> dict[str, type[Section]]:
     return {
         capability.name: section
-        for capability, section in with_component(NodeComponents, lambda each: each.settings)
+        for capability, section in with_component(
+            NodeComponents, lambda components: components.settings
+        )
     }
 
 

@@ -48,8 +48,8 @@ def find_directories(data_dir: str | Path) -> ProcessDirectories:
     """List the directories of the additional processes. An unreadable `data_dir` has none."""
     found = [_DIRECTORY.fullmatch(path.name) for path in Path(data_dir).glob("process-*")]
     return ProcessDirectories(
-        tuple(sorted(int(each[1]) for each in found if each and not each[2])),
-        tuple(sorted(int(each[1]) for each in found if each and each[2])),
+        tuple(sorted(int(match[1]) for match in found if match and not match[2])),
+        tuple(sorted(int(match[1]) for match in found if match and match[2])),
     )
 
 

@@ -35,7 +35,7 @@ def coerce(
 
     `choices` lists the allowed values of an enumeration. With `several`, the value may be a list.
     """
-    if several and isinstance(value, list) and all(isinstance(each, str) for each in value):
+    if several and isinstance(value, list) and all(isinstance(element, str) for element in value):
         return ",".join(value)
     if isinstance(value, str):
         # A Kubernetes secret that was made from a file keeps the newline at its end.
@@ -104,7 +104,7 @@ def hosts_to_listen(port_key: str) -> Callable[[str], str]:
     """Return a validator for listen addresses whose port is set by `port_key`."""
 
     def hosts(text: str) -> str:
-        found = [without_brackets(each.strip()) for each in bare(text).split(",")]
+        found = [without_brackets(part.strip()) for part in bare(text).split(",")]
         for host in found:
             if not host or not host.isprintable():
                 raise ValueError
@@ -150,7 +150,7 @@ def issuer(text: str) -> str:
 
 def roles_by_group(text: str) -> list[tuple[str, str]]:
     """Parse pairs of role and group. A group may be an LDAP name, with commas and equals signs."""
-    entries = [each.partition("=") for each in re.split(r"[;\n]", bare(text)) if each.strip()]
+    entries = [part.partition("=") for part in re.split(r"[;\n]", bare(text)) if part.strip()]
     pairs = [(role.strip(), group.strip()) for role, _, group in entries]
     if not all(map(all, pairs)):
         raise ValueError
@@ -164,7 +164,7 @@ def sso_roles(text: str) -> str:
 
 def networks(text: str) -> str:
     """Check addresses and networks, and join them by commas."""
-    return ",".join(str(network_in(each.strip())) for each in text.split(",") if each.strip())
+    return ",".join(str(network_in(part.strip())) for part in text.split(",") if part.strip())
 
 
 def durability(text: str) -> str:

@@ -88,7 +88,7 @@ class OwnFacts:
             facts.protection.ended_ago_ms = max(0, int(self.server.now_ms() - ended_ms))
         for (port, shortage), episode in self.overload.recent().items():
             facts.overloads.add(shortage=shortage, port=port, turned_away=episode.turned_away)
-        for capability, add in with_component(NodeComponents, lambda each: each.facts):
+        for capability, add in with_component(NodeComponents, lambda components: components.facts):
             add(self.server.services[capability.name], facts)
         if is_thorough:
             facts.machine.CopyFrom(await self._machine(settings))
@@ -115,11 +115,11 @@ class OwnFacts:
             return
         if self.tls.fault:
             facts.rejected_files["tls.cert, tls.key or tls.ca"] = self.tls.fault
-        for each in self.tls.material.chain:
+        for fields in self.tls.material.chain:
             facts.certificates.add(
-                subject=each.subject,
-                not_before_ms=int(each.not_before.timestamp() * 1000),
-                not_after_ms=int(each.not_after.timestamp() * 1000),
+                subject=fields.subject,
+                not_before_ms=int(fields.not_before.timestamp() * 1000),
+                not_after_ms=int(fields.not_after.timestamp() * 1000),
             )
 
     async def _machine(self, settings: dict[str, str]) -> pb.MachineFacts:
@@ -148,7 +148,7 @@ class OwnFacts:
         except ConfigFaultsError as error:
             # A fault's text may quote a value, such as a secret under a misspelt key.
             places = (
-                f"{each.source}: {each.key or 'unreadable or no TOML'}" for each in error.faults
+                f"{fault.source}: {fault.key or 'unreadable or no TOML'}" for fault in error.faults
             )
             found.configuration_fault = scrubbed("; ".join(places))
         else:

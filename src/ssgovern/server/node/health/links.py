@@ -31,7 +31,7 @@ async def link_facts(cluster: ClusterMembership, *, is_thorough: bool) -> list[p
     """Dial a few of the nodes that seem to run, and report the links to nodes that are away."""
     status = cluster.cluster_status(native_pb2.ClusterStatusRequest())
     me, links = status.node_id, cluster.links
-    nodes = {NodeId(each.node_id): each for each in status.nodes or status.awaited}
+    nodes = {NodeId(node.node_id): node for node in status.nodes or status.awaited}
     others = [node for node in nodes if node != me]
     others.sort(key=lambda node: (links.is_open(node) and nodes[node].live, node < me))
     running = [
@@ -41,7 +41,7 @@ async def link_facts(cluster: ClusterMembership, *, is_thorough: bool) -> list[p
     ]
     dialled = await ask_nodes(running[:_DIALLED_MAX], partial(_dial, cluster, nodes, is_thorough))
     return [
-        *(each for each in dialled.values() if isinstance(each, pb.LinkFacts)),
+        *(outcome for outcome in dialled.values() if isinstance(outcome, pb.LinkFacts)),
         *(
             pb.LinkFacts(node_id=node, failure=links.failure(node), cause=links.cause(node))
             for node in others

@@ -117,17 +117,17 @@ class HealthMonitor:
         asked = map(NodeId, sorted({me, *before}))
         answers = await ask_nodes(asked, partial(self._report, request, me))
         reports = [
-            pb.NodeReport(node_id=node, error=each.message)
-            if isinstance(each, SsGovernError)
-            else each
-            for node, each in answers.items()
+            pb.NodeReport(node_id=node, error=answer.message)
+            if isinstance(answer, SsGovernError)
+            else answer
+            for node, answer in answers.items()
         ]
         findings = list(check_nodes(reports, [n for n in self._live()[1] if n in before]))
         rejected = rejections(facts_of(reports))
         absent = (node.node_id for node in self.status().nodes if not node.live)
         findings += [rejected[node] for node in absent if node in rejected]
         # A node that has given up its roles is not live, and only that node knows why.
-        links = (link for each in reports if each.node_id == me for link in each.facts.links)
+        links = (link for report in reports if report.node_id == me for link in report.facts.links)
         away = [NodeId(e.node_id) for e in links if not e.failure and e.node_id not in before]
         cluster, ask = self._own.cluster, partial(self._report, pb.HealthRequest(), me)
         running = [node for node in away if cluster is not None and cluster.links.is_open(node)]
@@ -136,7 +136,7 @@ class HealthMonitor:
 
     def _live(self) -> tuple[int, list[int]]:
         status = self._status(native_pb2.ClusterStatusRequest())
-        return status.node_id, [each.node_id for each in status.nodes if each.live]
+        return status.node_id, [node.node_id for node in status.nodes if node.live]
 
     async def _report(self, request: pb.HealthRequest, me: int, node: NodeId) -> pb.NodeReport:
         if node == me:
@@ -166,7 +166,7 @@ def _visible(findings: list[Finding], is_admin: bool) -> list[Finding]:
     if is_admin:
         return findings
     return [
-        each if each.check in _PUBLIC else replace(each, detail="")
-        for each in findings
-        if each.changes_rating or each.check in (*_PUBLIC, "pending")
+        finding if finding.check in _PUBLIC else replace(finding, detail="")
+        for finding in findings
+        if finding.changes_rating or finding.check in (*_PUBLIC, "pending")
     ]

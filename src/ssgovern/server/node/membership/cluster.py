@@ -315,12 +315,12 @@ class ClusterMembership:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             if self._fitness.reason:
-                voters = [each.id for each in self.metadata.state.sorted_nodes() if each.candidate]
+                voters = [node.id for node in self.metadata.state.sorted_nodes() if node.candidate]
                 reached = {self.identity.node_id, *await self._witness.reached(voters)}
                 is_minority = 2 * len(reached.intersection(voters)) <= len(voters)
                 self._fitness.is_alone = is_minority and bool(self._fitness.reason)
-                others = (each for each in voters if each != self.identity.node_id)
-                running = sum(not self.links.is_refused(each) for each in others)
+                others = (node_id for node_id in voters if node_id != self.identity.node_id)
+                running = sum(not self.links.is_refused(node_id) for node_id in others)
                 self._fitness.others_may_run = 2 * running > len(voters)
 
     async def leave(self) -> None:

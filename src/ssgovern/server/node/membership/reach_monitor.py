@@ -52,7 +52,7 @@ class _Survey(NamedTuple):
     @property
     def is_needed(self) -> bool:
         """Whether a shard depends on this node. The peers decide, as their metadata is newer."""
-        newest = max(self.answers.values(), key=lambda each: each.index, default=None)
+        newest = max(self.answers.values(), key=lambda response: response.index, default=None)
         return newest is not None and newest.is_needed
 
 
@@ -164,7 +164,7 @@ class ReachMonitor:
             return None
         running = list(survey.answers)
         answers = await self._ask(running, running)
-        reached = {node: list(map(NodeId, each.reached)) for node, each in answers.items()}
+        reached = {node: list(map(NodeId, response.reached)) for node, response in answers.items()}
         return survey if is_at_fault(peers, survey.broken, reached) else None
 
     async def _maybe_return(self, candidate: Candidate | None) -> None:
@@ -191,7 +191,9 @@ class ReachMonitor:
             probing = group.create_task(self._witness.reached(peers), name="reach-probes")
             answers = await self._ask(peers, [self._me])
         reached = probing.result()
-        broken = [node for node, each in answers.items() if not (each.reached and node in reached)]
+        broken = [
+            node for node, response in answers.items() if not (response.reached and node in reached)
+        ]
         return _Survey(answers, reached, broken)
 
     async def _ask(self, witnesses: Sequence[NodeId], targets: Sequence[NodeId]) -> _Answers:

@@ -102,7 +102,7 @@ class ClusterMetrics:
     def _cluster(self) -> Families:
         metadata = self._node.metadata
         state = metadata.state
-        live = sum(each.live for each in state.nodes.values())
+        live = sum(node.live for node in state.nodes.values())
         nodes: dict[str, float] = {"live": live, "fenced": len(state.nodes) - live}
         yield labelled("cluster_nodes", "Nodes of the cluster", "state", nodes)
         yield gauge("map_version", "Version of the shard map known here", metadata.map_version)

@@ -73,17 +73,17 @@ class RecentMetrics:
         """Return the periods that ended in the last `lately_ms`."""
         since_s = now_s - lately_ms / 1000.0
         return native_pb2.NodeDetails(
-            loop_stall_ms=int(max((each.stall_ms for each in self._periods), default=0.0)),
+            loop_stall_ms=int(max((period.stall_ms for period in self._periods), default=0.0)),
             push_bounds_s=self._delays.bounds,
             periods=[
                 native_pb2.Period(
-                    ended_ms=int((now_s - each.ended_s) * 1000.0),
-                    took_ms=int(each.took_s * 1000.0),
-                    entries=each.entries,
-                    pushes=each.pushes,
+                    ended_ms=int((now_s - period.ended_s) * 1000.0),
+                    took_ms=int(period.took_s * 1000.0),
+                    entries=period.entries,
+                    pushes=period.pushes,
                 )
-                for each in self._periods
-                if each.ended_s > since_s
+                for period in self._periods
+                if period.ended_s > since_s
             ],
         )
 

@@ -64,8 +64,8 @@ async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:
 
 def latest_of(found: Sequence[AccessFound]) -> AccessFound:
     """Given the results from several nodes, choose the one with the most recent metadata log."""
-    there = [each for each in found if each.state is not None]
-    return max(there, key=lambda each: each.position) if there else found[0]
+    there = [result for result in found if result.state is not None]
+    return max(there, key=lambda result: result.position) if there else found[0]
 
 
 async def write_access(writer: BackupWriter, found: AccessFound) -> None:

@@ -216,8 +216,8 @@ class ShardHost:
         """Handle a replica's acknowledgements of runs; apply the resulting commits all at once."""
         committed: list[Proposal] = []
         others: list[Held] = []
-        for each in acknowledgements:
-            shard, epoch, held, version = each
+        for acknowledgement in acknowledgements:
+            shard, epoch, held, version = acknowledgement
             hosted = self.hosted[shard]
             primary = hosted.primary
             if (
@@ -225,14 +225,16 @@ class ShardHost:
                 or hosted.switching
                 or (proposals := primary.on_held(source, node_epoch, epoch, held, version)) is None
             ):
-                others.append(each)
+                others.append(acknowledgement)
             else:
                 committed += proposals
         if committed:
             self._driver.committed(committed)
             self._commit(committed)
-        for each in others:
-            self._on_message(self.hosted[each[0]], appended_of(source, node_epoch, each))
+        for acknowledgement in others:
+            self._on_message(
+                self.hosted[acknowledgement[0]], appended_of(source, node_epoch, acknowledgement)
+            )
 
     def on_snapshot_piece(self, source: NodeId, body: bytes) -> None:
         """Handle a piece of a shard's state. Raises RemoteProtocolError."""

@@ -172,7 +172,9 @@ class _LogReplay:
     async def finish(self, state: ShardState, *, apply_all: bool) -> ShardLog:
         """Apply a shard's collected entries up to its commit point, and return the shard's log."""
         replay = self._shards[state.shard]
-        entries = [ShardEntry(each.epoch, each.revision, each.body) for each in replay.entries()]
+        entries = [
+            ShardEntry(record.epoch, record.revision, record.body) for record in replay.entries()
+        ]
         self.found += len(entries)
         log = ShardLog(state.shard, state.position, entries)
         committed = log.tail_revision if apply_all else replay.committed()

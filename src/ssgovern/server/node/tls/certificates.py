@@ -66,7 +66,7 @@ def read_certificates(path: str) -> list[CertificateFields]:
 def parse_certificates(text: bytes, source: str) -> list[CertificateFields]:
     """Parse PEM certificates. Raises InvalidArgumentError."""
     try:
-        return [_facts(each) for each in x509.load_pem_x509_certificates(text)]
+        return [_facts(certificate) for certificate in x509.load_pem_x509_certificates(text)]
     except ValueError:
         raise InvalidArgumentError(f"{source}: contains no valid PEM certificate") from None
 
@@ -167,7 +167,9 @@ def _signer(ca: CertifiedKey) -> tuple[x509.Certificate, ec.EllipticCurvePrivate
         certificates = x509.load_pem_x509_certificates(ca.cert)
     except ValueError, TypeError:
         raise InvalidArgumentError("ca.pem or ca.key is not an unencrypted PEM file") from None
-    matching = [each for each in certificates if each.public_key() == key.public_key()]
+    matching = [
+        certificate for certificate in certificates if certificate.public_key() == key.public_key()
+    ]
     if not matching:
         raise InvalidArgumentError(
             "ca.key is not the key of any certificate in ca.pem, so no client would accept what it"
@@ -175,7 +177,7 @@ def _signer(ca: CertifiedKey) -> tuple[x509.Certificate, ec.EllipticCurvePrivate
         )
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise InvalidArgumentError("ca.key is not an EC key: issue certificates with your own CA")
-    return max(matching, key=lambda each: each.not_valid_after_utc), key
+    return max(matching, key=lambda certificate: certificate.not_valid_after_utc), key
 
 
 def write_pem(made: CertifiedKey, cert: Path, key: Path) -> None:

@@ -142,7 +142,9 @@ def _rejection(listening: ssl.SSLContext, dialling: ssl.SSLContext, host: str) -
 
 def _chain(own: CertificateFields, known: list[CertificateFields]) -> tuple[CertificateFields, ...]:
     """Follow the issuers by name. Of a renewed CA, the longest-lived certificate counts."""
-    by_subject = {each.subject: each for each in sorted(known, key=lambda each: each.not_after)}
+    by_subject = {
+        fields.subject: fields for fields in sorted(known, key=lambda fields: fields.not_after)
+    }
     chain = [own]
     while issuer := by_subject.pop(chain[-1].issuer, None):
         chain.append(issuer)

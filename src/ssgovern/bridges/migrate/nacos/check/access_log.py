@@ -67,10 +67,10 @@ class AccessLog:
         """Add a file, also gzipped, or all logs below a folder. Raises InvalidArgumentError."""
         if path.is_dir():
             # Unlike `rglob`, this follows links to the servers' own folders.
-            for each in sorted(path.iterdir()):
-                is_loop = path.resolve().is_relative_to(each.resolve())
-                if not is_loop and (each.is_dir() or "access_log" in each.name):
-                    self.read(each)
+            for file in sorted(path.iterdir()):
+                is_loop = path.resolve().is_relative_to(file.resolve())
+                if not is_loop and (file.is_dir() or "access_log" in file.name):
+                    self.read(file)
             return
         before, newest_s = (self.requests, self.unreadable), 0.0
         try:

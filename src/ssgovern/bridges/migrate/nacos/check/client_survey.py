@@ -48,7 +48,9 @@ class ClientSurvey:
                 await step()
             except OldRegistryError as error:
                 self._report.add("unchecked", what.replace(" ", "-"), what, str(error), "")
-        for key, hosts, detail in (it for each in self._nacos.servers for it in each.services):
+        for key, hosts, detail in (
+            service for server in self._nacos.servers for service in server.services
+        ):
             # A persistent instance needs no client, and the bridge's copies are no clients.
             for instance, ip in () if detail.is_persistent else hosts:
                 is_explained = (key.name, ip, str(instance.port)) in self._explained
@@ -79,7 +81,7 @@ class ClientSurvey:
                 names.append(text_in(row.get("serviceName")))
                 self._explained.add((names[-1], text_in(host.get("ip")), text_in(host.get("port"))))
             stated = text_in(meta.get("appName"))
-            return max(application_of(stated, each) for each in ("", *names))
+            return max(application_of(stated, service) for service in ("", *names))
 
         names = await for_each(connections, application)
         at: defaultdict[str, set[str]] = defaultdict(set)
@@ -97,8 +99,16 @@ class ClientSurvey:
                 problem, remedy = "Nacos lists them only from 2.2 on", "give --access-log"
                 self._report.add("unseen", "subscribers", "HTTP subscribers", problem, remedy)
                 return
-            hosts = {f"{ip}:{one.port}#true" for each in services for one, ip in each.hosts}
-            polling = [it for it in map(text_in, ids) if it.endswith("#true") and it not in hosts]
+            hosts = {
+                f"{ip}:{instance.port}#true"
+                for service in services
+                for instance, ip in service.hosts
+            }
+            polling = [
+                client_id
+                for client_id in map(text_in, ids)
+                if client_id.endswith("#true") and client_id not in hosts
+            ]
             for rows in await for_each(polling, partial(_rows, server, NacosRoute.SUBSCRIBED)):
                 for row in rows[:1]:
                     it = object_in(row.get("subscriberInfo"), "subscriber")
@@ -106,7 +116,7 @@ class ClientSurvey:
                     self._add(it.get("app") or it.get("appName"), it.get("agent"), address)
 
     async def _listeners(self) -> None:
-        items, servers = self._nacos.items, [each.client for each in self._nacos.servers]
+        items, servers = self._nacos.items, [server.client for server in self._nacos.servers]
         if servers[0].api.gathers_listeners:
             del servers[1:]
 
@@ -118,7 +128,7 @@ class ClientSurvey:
             return object_in(found or {}, "listeners")
 
         found = await for_each(product(items, servers), addresses, _SAMPLES_AT_ONCE)
-        listening = {each for some in found for each in some}
+        listening = {client_id for some in found for client_id in some}
         for address in sorted(listening - self._connected):
             self._add("", "HTTP listener", address)
 

@@ -66,8 +66,13 @@ class NacosSnapshot(NamedTuple):
     @property
     def services(self) -> list[NacosService]:
         """Each service, as the server with most of its instances lists it."""
-        listed = (it for each in self.servers for it in each.services)
-        return list({it.key: it for it in sorted(listed, key=lambda it: len(it.hosts))}.values())
+        listed = (service for server in self.servers for service in server.services)
+        return list(
+            {
+                service.key: service
+                for service in sorted(listed, key=lambda service: len(service.hosts))
+            }.values()
+        )
 
 
 async def take_snapshot(
@@ -79,7 +84,7 @@ async def take_snapshot(
     servers = list(members.reached.values()) or [client]
     created = await namespaces.created_namespaces(client)
     tenants, left = await namespaces.namespaces_with_items(client)
-    ids = {PUBLIC, *(each.id for each in created), *tenants} - {LITERAL_PUBLIC}
+    ids = {PUBLIC, *(namespace.id for namespace in created), *tenants} - {LITERAL_PUBLIC}
     for server in servers:
         ids.update(await namespaces.namespaces_with_services(server, asked))
     if cluster is not None:
@@ -90,7 +95,7 @@ async def take_snapshot(
 
     # Instances last, because they change most often.
     items = await NacosReader(client).items(sorted({*ids, *tenants}))
-    gaps = [Observation("unchecked", "members", "Nacos", it, "") for it in members.gaps or ()]
+    gaps = [Observation("unchecked", "members", "Nacos", gap, "") for gap in members.gaps or ()]
     return NacosSnapshot(sorted(ids), created, items, left, await for_each(servers, read), gaps)
 
 
@@ -99,26 +104,28 @@ async def find_differences(
 ) -> list[Observation]:
     """Compare each server with our side. A difference at only some of them names those."""
     ours = await _read_ours(nacos, cluster, names)
-    shared = {("namespace", each.id): Facts({}) for each in nacos.created}
+    shared = {("namespace", namespace.id): Facts({}) for namespace in nacos.created}
     for key, theirs in our_keys(nacos.items, names, are_items=True)[0].items():
         shared["item", shown(key)] = _of_item(nacos.items[theirs])
     places: defaultdict[Observation, list[str]] = defaultdict(list)
     for server, listed in nacos.servers:
-        old, services = Holdings([], dict(shared)), {each.key: each for each in listed}
+        old, services = Holdings([], dict(shared)), {service.key: service for service in listed}
         for key, theirs in our_keys(services, names)[0].items():
             _, hosts, detail = services[theirs]
-            old.instances += [SideInstance(shown(key), it) for it, _ in hosts if it.port]
+            old.instances += [
+                SideInstance(shown(key), instance) for instance, _ in hosts if instance.port
+            ]
             old.others["service", shown(key)] = _of_service(detail)
         for kind, name in [*old.others, *ours.others]:
             for side in (old, ours) if kind == "service" else ():
                 side.others.setdefault((kind, name), _of_service(ServiceDetail()))
         stale = await _stale_items(server, nacos.items) if nacos.servers[1:] else []
-        for each in (*differences("Nacos", old, ours, _as_copied), *stale):
-            places[each].append(server.http.servers[0].authority)
+        for observation in (*differences("Nacos", old, ours, _as_copied), *stale):
+            places[observation].append(server.http.servers[0].authority)
     found = [] if our_port is None else await _answer_differences(nacos, our_port)
-    for each, at in places.items():
+    for observation, at in places.items():
         where = "" if len(at) == len(nacos.servers) else f" (compared with {', '.join(at)})"
-        found.append(each._replace(problem=each.problem + where))
+        found.append(observation._replace(problem=observation.problem + where))
     return [*nacos.gaps, *found]
 
 
@@ -133,7 +140,9 @@ async def _read_ours(nacos: NacosSnapshot, cluster: ClusterClient, names: NacosN
 
     async def read_service(key: ServiceKey) -> None:
         found = await (await cluster.registry(key.namespace)).get(key.service, group=key.group)
-        ours.instances += [SideInstance(shown(key), it) for it in found if not is_portless(it)]
+        ours.instances += [
+            SideInstance(shown(key), instance) for instance in found if not is_portless(instance)
+        ]
 
     async def read_item(key: ServiceKey) -> None:
         try:
@@ -153,12 +162,14 @@ async def _read_ours(nacos: NacosSnapshot, cluster: ClusterClient, names: NacosN
 
     keys = await items.listing([names.public])
     ids = [key.service for key in keys if records.is_namespace_record(key, names)]
-    ours.others |= {("namespace", each): Facts({}) for each in ids}
+    ours.others |= {("namespace", namespace_id): Facts({}) for namespace_id in ids}
     for place in (valid := our_namespaces([*ids, *nacos.ids], names)):
-        listed = [it.key for it in await (await cluster.registry(place)).services(group=None)]
-        await for_each((it for it in listed if not is_reserved(it, is_item=False)), read_service)
+        listed = [
+            service.key for service in await (await cluster.registry(place)).services(group=None)
+        ]
+        await for_each((key for key in listed if not is_reserved(key, is_item=False)), read_service)
     keys = await items.listing(valid)
-    await for_each((it for it in keys if not records.is_namespace_record(it, names)), read_item)
+    await for_each((key for key in keys if not records.is_namespace_record(key, names)), read_item)
     return ours
 
 
@@ -203,16 +214,21 @@ async def _served_hosts(server: OldNacosClient, service: NacosService) -> set[tu
     queries, rows = [service.key.of_service()], []
     if server.api.serves_one_cluster:
         # A copy's zone may have been respelled as a cluster of Nacos.
-        hosts = (it for it, _ in service.hosts)
+        hosts = (instance for instance, _ in service.hosts)
         kept = (
-            it for it in hosts if not origin_of(it) or it.metadata.get("zone", it.zone) == it.zone
+            instance
+            for instance in hosts
+            if not origin_of(instance)
+            or instance.metadata.get("zone", instance.zone) == instance.zone
         )
-        queries = [queries[0] | {"clusterName": it or "DEFAULT"} for it in {e.zone for e in kept}]
+        queries = [
+            queries[0] | {"clusterName": zone or "DEFAULT"} for zone in {e.zone for e in kept}
+        ]
     for query in queries:
         listed = await server.get(NacosRoute.SERVED_INSTANCES, query)
         rows += objects_in(listed.get("hosts") if isinstance(listed, dict) else listed, "hosts")
-    usable = (it for it in rows if it.get("healthy") and it.get("enabled") and it.get("port"))
-    return {(str(it.get("ip")), str(it.get("port"))) for it in usable}
+    usable = (row for row in rows if row.get("healthy") and row.get("enabled") and row.get("port"))
+    return {(str(host.get("ip")), str(host.get("port"))) for host in usable}
 
 
 async def _answer_differences(nacos: NacosSnapshot, port: OldNacosClient) -> list[Observation]:

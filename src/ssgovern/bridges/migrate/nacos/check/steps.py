@@ -86,11 +86,11 @@ class NacosCheck:
         """Note what cannot be seen, and return each reason not to leave Nacos for good."""
         await self._survey(None)
         obstacles, unseen = [], []
-        for each in self.report.observations:
-            if each.level in ("difference", "unchecked") or each.code in _OBSTACLES:
-                obstacles.append(each)
-            elif each.level == "unseen":
-                unseen.append(each)
+        for observation in self.report.observations:
+            if observation.level in ("difference", "unchecked") or observation.code in _OBSTACLES:
+                obstacles.append(observation)
+            elif observation.level == "unseen":
+                unseen.append(observation)
         for text in by_kind(unseen):
             note(f"warning: not seen: {text}")
         if not (clients := self.report.old_clients):
@@ -140,7 +140,7 @@ class NacosCheck:
         sizes = (
             counted(len(nacos.ids), "namespace"),
             counted(len(nacos.services), "service"),
-            counted(sum(len(each.hosts) for each in nacos.services), "instance"),
+            counted(sum(len(service.hosts) for service in nacos.services), "instance"),
             counted(len(nacos.items), "item"),
         )
         address = self.client.http.servers[0]
@@ -156,17 +156,21 @@ class NacosCheck:
     async def _list_clients(self, nacos: NacosSnapshot, log: AccessLog) -> None:
         report = self.report
         clients = await ClientSurvey(nacos, report).run()
-        known = {(each.addresses[0], log.agents.get(each.addresses[0])) for each in clients}
-        clients += [SideClient("", it[1], None, it[:1]) for it in log.recent if it not in known]
+        known = {(client.addresses[0], log.agents.get(client.addresses[0])) for client in clients}
+        clients += [
+            SideClient("", client[1], None, client[:1])
+            for client in log.recent
+            if client not in known
+        ]
         query = NacosKey("public", "ss-govern-check", "ss-govern-check").of_item()
         answer = await replace(self.client, credentials="").send(NacosRoute.SERVED_ITEM, query)
         self._checks_logins = answer.status in (401, 403)
         report.old_clients = merged(
-            each._replace(
-                version=each.version or log.agents.get(each.addresses[0], ""),
-                logs_in=self._checks_logins or each.addresses[0] in log.logins,
+            client._replace(
+                version=client.version or log.agents.get(client.addresses[0], ""),
+                logs_in=self._checks_logins or client.addresses[0] in log.logins,
             )
-            for each in clients
+            for client in clients
         )
         report.observations += log.observations() if self.logs else ()
         if log.fresh_files < len(nacos.servers):
@@ -203,22 +207,26 @@ class NacosCheck:
         plan = plan_import(accounts, ours, self.names.public)
         for subject, text, remedy, is_refusal in plan.remarks:
             report.add("blocker" if is_refusal else "change", "import", subject, text, remedy)
-        for user in () if ours is None else (it for it in plan.users if it.step == "add"):
+        for user in (
+            ()
+            if ours is None
+            else (planned_user for planned_user in plan.users if planned_user.step == "add")
+        ):
             remedy = "run `ss-govern migrate import-users`"
             report.add("difference", "user", f"user {user.name}", "it is not imported", remedy)
 
 
 def _left_behind(nacos: NacosSnapshot, names: NacosNames) -> Iterator[Observation]:
-    for each in (
-        *left_behind.our_keys((it.key for it in nacos.services), names)[1],
+    for leftover in (
+        *left_behind.our_keys((service.key for service in nacos.services), names)[1],
         *left_behind.our_keys(nacos.items, names, are_items=True)[1],
         *left_behind.left_of_services(nacos.services),
         *left_behind.left_of_items(nacos.items),
         *nacos.left_behind,
     ):
-        yield Observation("blocker" if each.code in _LOSSES else "change", *each)
+        yield Observation("blocker" if leftover.code in _LOSSES else "change", *leftover)
     for key, hosts, _ in nacos.services:
-        for instance in (it for it, _ in hosts if it.port and not origin_of(it)):
+        for instance in (member for member, _ in hosts if member.port and not origin_of(member)):
             subject = f"{key} at {instance.address}"
             copy = copy_of(SideInstance(key.name, instance), "ss-govern")
             try:

@@ -68,7 +68,7 @@ async def read_server(client: OldNacosClient) -> NacosAccounts:
             raise OldRegistryError(
                 f"Nacos listed only {len(rows)} of its {total:g} {table}: import them from a dump"
             )
-        tables[table] = [tuple(text_in(row.get(each)) for each in columns) for row in rows]
+        tables[table] = [tuple(text_in(row.get(column)) for column in columns) for row in rows]
     return _accounts(tables, client.session.token)
 
 
@@ -97,7 +97,7 @@ def _tables_in(raw: bytes) -> dict[str, list[tuple[str, ...]]]:
         raise InvalidArgumentError(f"the file is cut off, or is no dump of MySQL: {_DUMP_AGAIN}")
     tables: dict[str, list[tuple[str, ...]]] = {table: [] for table in _COLUMNS}
     for row in rows_in(script, {**_COLUMNS, "users": (*_COLUMNS["users"], "enabled")}):
-        if missing := [each for each in _COLUMNS[row.table] if each not in row.values]:
+        if missing := [column for column in _COLUMNS[row.table] if column not in row.values]:
             raise InvalidArgumentError(
                 f"line {row.line}: {row.table} lacks the column {missing[0]}, so it is not Nacos's"
                 f" table: {_DUMP_AGAIN}"

@@ -127,7 +127,7 @@ async def import_users(target: Target, /, **given: Any) -> int:
                 await tokens.store_key(registry, key, version)
             await _store(access, plan, ours)
     _report(plan, _about_tokens(key, accounts, now_ms), target, is_dry=options.dry_run)
-    return EXIT_FAILED if any(each.is_refusal for each in plan.remarks) else EXIT_OK
+    return EXIT_FAILED if any(remark.is_refusal for remark in plan.remarks) else EXIT_OK
 
 
 def _key_options(options: _Options) -> tuple[str, int]:
@@ -194,8 +194,8 @@ async def _store(
             await access.set_role(
                 role.name, [(e.namespace, e.service, e.actions) for e in role.grants]
             )
-    hashes = {each.name: each.password_hash for each in ours.users}
-    changed = [each for each in plan.users if each.step != "keep"]
+    hashes = {access_user.name: access_user.password_hash for access_user in ours.users}
+    changed = [planned_user for planned_user in plan.users if planned_user.step != "keep"]
     for number, user in enumerate(changed, 1):
         await access.import_user(user.name, user.password_hash, user.roles, hashes.get(user.name))
         if number % 100 == 0:
@@ -216,7 +216,7 @@ def _report(plan: ImportPlan, about_tokens: str, target: Target, *, is_dry: bool
             {"name": e.name, "grants": grants_text(e.grants), "step": s} for e, s in plan.roles
         ]
         users = [{"name": e.name, "roles": e.roles, "step": e.step} for e in plan.users]
-        remarks = [each._asdict() for each in plan.remarks]
+        remarks = [remark._asdict() for remark in plan.remarks]
         print_json(
             {
                 "dry_run": is_dry,
@@ -230,12 +230,12 @@ def _report(plan: ImportPlan, about_tokens: str, target: Target, *, is_dry: bool
     _print_some(
         [f"{s} role {e.name}: {grants_text(e.grants)}" for e, s in plan.roles if s != "keep"]
     )
-    changed = [each for each in plan.users if each.step != "keep"]
+    changed = [user for user in plan.users if user.step != "keep"]
     _print_some([f"{e.step} user {e.name}: {', '.join(e.roles) or 'no roles'}" for e in changed])
     for word, is_refusal in (("note", False), ("refused", True)):
-        some = [each for each in plan.remarks if each.is_refusal == is_refusal]
+        some = [remark for remark in plan.remarks if remark.is_refusal == is_refusal]
         _print_some([f"{word}: {e.subject} {e.text}; {e.remedy}." for e in some])
-    steps = Counter(each.step for each in plan.users)
+    steps = Counter(user.step for user in plan.users)
     click.echo(
         f"{'Would import' if is_dry else 'Imported'} {counted(len(plan.users), 'user')}:"
         f" {steps['add']} new, {steps['change']} changed, {steps['keep']} unchanged."

@@ -85,7 +85,7 @@ def plan_import(
     `public` is the namespace that stands for Nacos's `public`.
     """
     state = AccessState() if ours is None else AccessState().changed(change_from_wire(ours))
-    shown = {each.name for each in ours.users if each.imported} if ours else set()
+    shown = {user.name for user in ours.users if user.imported} if ours else set()
     imported = shown | {name for name, user in state.users.items() if user.is_imported}
     planner = _Planner(accounts, state, imported, public)
     for name in sorted(accounts.users):
@@ -130,7 +130,7 @@ class _Planner:
             self.refuse(subject, *obstacle)
             return
         roles = [e for e in (before.roles if before else ()) if not e.startswith(ROLES_OF_NACOS)]
-        roles += [each for role in self._roles_of[name] for each in self._translated(role)]
+        roles += [grant for role in self._roles_of[name] for grant in self._translated(role)]
         if len(roles) > (most := limits.ACCESS_ROLES_EACH_MAX):
             text = f"is left out, because it would have {len(roles)} roles"
             self.refuse(subject, text, f"join its roles in Nacos into at most {most}")
@@ -180,7 +180,7 @@ class _Planner:
                 Role(_role_name(role, start // most), tuple(grants[start : start + most]))
                 for start in range(0, len(grants), most)
             ]
-            self._our_roles[role] = [each.name for each in parts if self._add_role(role, each)]
+            self._our_roles[role] = [part.name for part in parts if self._add_role(role, part)]
         return self._our_roles[role]
 
     def _grants(self, role: str) -> list[Grant]:
@@ -193,12 +193,13 @@ class _Planner:
             )
             return [OF_ADMIN]
         grants = []
-        for each in (e for e in self._accounts.permissions if e.role == role):
-            grants += (some := grants_of(each, self._public))
+        for permission in (e for e in self._accounts.permissions if e.role == role):
+            grants += (some := grants_of(permission, self._public))
             if not some:
                 self.refuse(
                     f"role {role}",
-                    f"loses `{each.action}` on `{each.resource}`, which no grant can express",
+                    f"loses `{permission.action}` on `{permission.resource}`,"
+                    " which no grant can express",
                     "make a role with `ss-govern access roles set`, and add it to the users",
                 )
         return merged(grants)

@@ -56,7 +56,10 @@ def choose_key(choice: KeyChoice, now_ms: int) -> TokenKey | None:
     else:
         secrets = [stored.secret] if stored else []
         secrets += well_known_secrets() if sample else []
-    secret = next((each for each in secrets if not sample or TokenKey(each).verifies(sample)), None)
+    secret = next(
+        (candidate for candidate in secrets if not sample or TokenKey(candidate).verifies(sample)),
+        None,
+    )
     if secret is None and (text or stored):
         raise InvalidArgumentError(
             f"the {'given' if text else 'stored'} key has not signed the token that Nacos has just"

@@ -73,11 +73,11 @@ class MessageDraft(NamedTuple):
         """Return the lines of a notice, or an alarm's origin, exceptions and changes."""
         language = self.receiver.language
         if isinstance(entry, QueuedNotice):
-            return [Text(*each).of(language) for each in entry.lines]
+            return [Text(*line).of(language) for line in entry.lines]
         thrown = Text("commonest exception in {}: {}", "{} 中最常见的异常：{}").of(language)
         origins = entry.origin.items()
         lines = [_ORIGINS[by].of(language).format(name) for by, name in origins if by in _ORIGINS]
-        lines += [thrown.format(*each) for each in entry.exceptions.items()]
+        lines += [thrown.format(*pair) for pair in entry.exceptions.items()]
         for change in entry.recent_changes:
             span = span_text(entry.fired_ms - change.time_ms, language)
             when = Text(f"{span} earlier", f"告警前 {span}")
@@ -98,18 +98,18 @@ class MessageDraft(NamedTuple):
     def paragraphs(self, *, is_brief: bool = False) -> list[str]:
         """Return a text for each entry: a headline, the details unless it is brief, and a link."""
         found = []
-        for each in self.entries:
-            headline = f"{_MARK} {self.title(each)}"
-            if isinstance(each, AlarmEvent):
-                headline += f": {summary_text(each, self.receiver.language)}"
-            details = () if is_brief else (f"- {line}" for line in self.details(each))
-            lines = filter(None, (headline, *details, self.link_of(each)))
+        for entry in self.entries:
+            headline = f"{_MARK} {self.title(entry)}"
+            if isinstance(entry, AlarmEvent):
+                headline += f": {summary_text(entry, self.receiver.language)}"
+            details = () if is_brief else (f"- {line}" for line in self.details(entry))
+            lines = filter(None, (headline, *details, self.link_of(entry)))
             found.append("\n".join(map(_line, lines)))
         return found
 
 
 def _line(text: str) -> str:
-    return "".join(each if each.isprintable() else " " for each in text)
+    return "".join(character if character.isprintable() else " " for character in text)
 
 
 def chat_text(draft: MessageDraft, bytes_max: int) -> str:
@@ -144,11 +144,11 @@ def document_of(draft: MessageDraft, entry: Sendable) -> dict[str, Any]:
         return fields | {"title": draft.title(entry), "lines": draft.details(entry)}
     changes = [
         {
-            **each.model_dump(include={"time_ms", "service", "undo_command"}),
-            "text": Text(*each.text).of(draft.receiver.language),
-            "url": draft.link(each.path),
+            **change.model_dump(include={"time_ms", "service", "undo_command"}),
+            "text": Text(*change.text).of(draft.receiver.language),
+            "url": draft.link(change.path),
         }
-        for each in entry.recent_changes
+        for change in entry.recent_changes
     ]
     summary = summary_text(entry, draft.receiver.language)
     return fields | {"summary": summary, "recent_changes": changes}
@@ -190,7 +190,7 @@ def mail_for(draft: MessageDraft) -> bytes:
     mail["From"], mail["To"], mail["Date"] = receiver.sender, ", ".join(receiver.to), _time(now_ms)
     text = "\n\n".join(draft.paragraphs())
     # Mailboxes drop mails with a known id, so only a repeat of the same mail may share one.
-    content = receiver.to, [(each.id, each.time_ms) for each in entries], text
+    content = receiver.to, [(entry.id, entry.time_ms) for entry in entries], text
     id_ = hashlib.sha256(repr(content).encode()).hexdigest()[:16]
     mail["Message-ID"] = f"<{id_}.{first.time_ms}@{receiver.sender.rpartition('@')[2]}>"
     mail["Auto-Submitted"] = "auto-generated"

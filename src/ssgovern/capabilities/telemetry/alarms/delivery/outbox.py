@@ -59,7 +59,7 @@ def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms
     If a silence kept a receiver from learning that an alarm fired, the receiver is not told that
     the alarm has cleared either.
     """
-    open_episodes = {each.episode for each in ledger.alarms}
+    open_episodes = {alarm.episode for alarm in ledger.alarms}
     held: set[tuple[int, str]] = set()
     for event, message in _messages(ledger):
         if message.status not in ("waiting", "silenced"):
@@ -70,7 +70,7 @@ def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms
         elif message.status == "silenced" and event.episode not in open_episodes:
             is_held = True
         else:
-            is_held = any(each.covers(event, now_ms) for each in silences)
+            is_held = any(silence.covers(event, now_ms) for silence in silences)
         if is_held and event.change == "firing" and not event.is_reminder:
             held.add(episode)
         message.status = "silenced" if is_held else "waiting"
@@ -79,7 +79,7 @@ def apply_silences(ledger: AlarmLedger, silences: Sequence[AlarmSilence], now_ms
 def claim(ledger: AlarmLedger, now_ms: int) -> dict[str, list[Sendable]]:
     """Mark the messages that are due as `sending`; return their events and notices by receiver."""
     batches: dict[str, list[Sendable]] = {}
-    waiting = [each for each in _with_notices(ledger) if each[1].status == "waiting"]
+    waiting = [entry for entry in _with_notices(ledger) if entry[1].status == "waiting"]
     pausing = {message.receiver for _, message in waiting if now_ms < message.next_ms}
     for event, message in _urgent_first(waiting):
         name = message.receiver
@@ -106,8 +106,10 @@ def _urgent_first(
         return ranks[pair[0].key] if isinstance(pair[0], AlarmEvent) else LEVELS.index("warning")
 
     if len(waiting) > limits.ALARMS_BATCH_MAX:
-        waiting = in_turns(waiting, lambda each: (each[0].namespace, each[0].service, rank(each)))
-        waiting = in_turns(waiting, lambda each: (each[0].namespace, rank(each)))
+        waiting = in_turns(
+            waiting, lambda entry: (entry[0].namespace, entry[0].service, rank(entry))
+        )
+        waiting = in_turns(waiting, lambda entry: (entry[0].namespace, rank(entry)))
     return sorted(waiting, key=rank)
 
 
@@ -135,7 +137,7 @@ def settle(
 
 def still_open(ledger: AlarmLedger, receiver: str) -> list[AlarmEvent]:
     """Return a receiver's `firing` events for the alarms that have not cleared yet."""
-    open_episodes = {each.episode for each in ledger.alarms}
+    open_episodes = {alarm.episode for alarm in ledger.alarms}
     return [
         event
         for event, message in _messages(ledger)
@@ -147,7 +149,7 @@ def still_open(ledger: AlarmLedger, receiver: str) -> list[AlarmEvent]:
 
 def is_unsent(event: Sendable) -> bool:
     """Whether a receiver is still to get an event or a notice."""
-    return any(each.status in ("waiting", "sending") for each in event.messages)
+    return any(message.status in ("waiting", "sending") for message in event.messages)
 
 
 def trim(ledger: AlarmLedger, events_max: int) -> None:
@@ -156,9 +158,9 @@ def trim(ledger: AlarmLedger, events_max: int) -> None:
     The first event of an open episode is never dropped. Events with an unsent message are dropped
     only beyond `ALARMS_STORED_MAX` of them, the lowest level first.
     """
-    open_episodes = {each.episode for each in ledger.alarms}
-    others = [each for each in reversed(ledger.events) if each.id not in open_episodes]
-    unsent = sorted(filter(is_unsent, others), key=lambda each: LEVELS.index(each.level))
-    dropped = {each.id for each in others[events_max:] if not is_unsent(each)}
-    dropped |= {each.id for each in unsent[limits.ALARMS_STORED_MAX :]}
-    ledger.events = [each for each in ledger.events if each.id not in dropped]
+    open_episodes = {alarm.episode for alarm in ledger.alarms}
+    others = [event for event in reversed(ledger.events) if event.id not in open_episodes]
+    unsent = sorted(filter(is_unsent, others), key=lambda event: LEVELS.index(event.level))
+    dropped = {event.id for event in others[events_max:] if not is_unsent(event)}
+    dropped |= {event.id for event in unsent[limits.ALARMS_STORED_MAX :]}
+    ledger.events = [event for event in ledger.events if event.id not in dropped]

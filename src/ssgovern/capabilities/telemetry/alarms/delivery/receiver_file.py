@@ -97,7 +97,7 @@ def _names(key: str, value: object) -> tuple[str, ...]:
     names = re.split("[,;]", value) if isinstance(value, str) else value
     if not isinstance(names, list):
         raise ValueError(f'{key} must be a list, such as ["a", "b"]')
-    return tuple(filter(None, (str(each).strip() for each in names)))
+    return tuple(filter(None, (str(name).strip() for name in names)))
 
 
 def _check_url(text: str, schemes: tuple[str, ...]) -> None:
@@ -107,7 +107,7 @@ def _check_url(text: str, schemes: tuple[str, ...]) -> None:
     except ValueError:
         is_valid = False
     if not is_valid or " " in text or not text.isascii():
-        starts = " or ".join(f"{each}://HOST" for each in schemes)
+        starts = " or ".join(f"{scheme}://HOST" for scheme in schemes)
         raise ValueError(InputProblem.UNFIT_URL(starts))
     if "@" in url.netloc:
         raise ValueError("give credentials as user and password, not in url")

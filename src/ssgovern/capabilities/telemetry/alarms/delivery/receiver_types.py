@@ -81,7 +81,7 @@ def _webhook(draft: MessageDraft) -> ReceiverRequest:
 def _alertmanager(draft: MessageDraft) -> ReceiverRequest:
     url = urlsplit(draft.receiver.url)
     url = url._replace(path=url.path.rstrip("/").removesuffix(_ALERTS_PATH) + _ALERTS_PATH)
-    alerts = [alert_of(draft, each) for each in draft.entries if isinstance(each, AlarmEvent)]
+    alerts = [alert_of(draft, entry) for entry in draft.entries if isinstance(entry, AlarmEvent)]
     return ReceiverRequest(url.geturl(), {}, _json(alerts))
 
 

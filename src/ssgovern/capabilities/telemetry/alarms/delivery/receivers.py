@@ -42,7 +42,7 @@ class AlarmReceiver:
         """Return the text of a server's reply, with this receiver's secrets hidden."""
         url = urlsplit(self.url)
         parts = [*url.path.split("/"), *(value for _, value in parse_qsl(url.query))]
-        long_parts = [each for each in parts if len(each) >= _SECRET_CHARS_MIN]
+        long_parts = [part for part in parts if len(part) >= _SECRET_CHARS_MIN]
         for secret in filter(None, (self.url, self.secret, self.token, self.password, *long_parts)):
             text = text.replace(secret, "***")
         return text

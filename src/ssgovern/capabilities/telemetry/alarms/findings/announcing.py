@@ -109,7 +109,9 @@ class FindingAnnouncer:
         now_ms, wall_ms = 1000 * _now_s(), self._context.runtime.wall_ms()
         self._watch.on_checked(findings, self._survey.is_unchecked, now_ms, wall_ms)
         told = self._watch.told
-        told.receivers = {name: each for name, each in told.receivers.items() if name in names}
+        told.receivers = {
+            name: told_findings for name, told_findings in told.receivers.items() if name in names
+        }
         async with asyncio.TaskGroup() as group:
             for name in filter(self._is_due, names):
                 group.create_task(self._tell(name))
@@ -176,7 +178,7 @@ class FindingAnnouncer:
 
 
 def _asking(known: ReceiverList) -> list[str]:
-    return [name for name, each in known.receivers.items() if KIND in (each.notices or ())]
+    return [name for name, receiver in known.receivers.items() if KIND in (receiver.notices or ())]
 
 
 def _now_s() -> float:

@@ -95,18 +95,22 @@ class FindingWatch:
         present: dict[str, OpenFinding] = {}
         self._details = {}
         for source, of_source in findings.items():
-            for finding in sorted(of_source, key=lambda each: LEVELS.index(each.level)):
-                each = _opened(source, finding, wall_ms)
-                present.setdefault(each.key, each)
-                self._details.setdefault(each.key, finding.detail)
-        faults = {key: each for key, each in present.items() if each.level != "advice"}
+            for finding in sorted(of_source, key=lambda candidate: LEVELS.index(candidate.level)):
+                open_finding = _opened(source, finding, wall_ms)
+                present.setdefault(open_finding.key, open_finding)
+                self._details.setdefault(open_finding.key, finding.detail)
+        faults = {key: tracked for key, tracked in present.items() if tracked.level != "advice"}
         self._found_since_ms = {key: self._found_since_ms.get(key, now_ms) for key in faults}
-        for key, each in faults.items():
+        for key, open_finding in faults.items():
             if key in self._open:
-                self._open[key] = each.model_copy(update={"since_ms": self._open[key].since_ms})
+                self._open[key] = open_finding.model_copy(
+                    update={"since_ms": self._open[key].since_ms}
+                )
             elif now_ms - self._found_since_ms[key] >= self._hold_ms:
-                self._open[key] = each
-        gone = [k for k, each in self._open.items() if k not in present and not is_unchecked(each)]
+                self._open[key] = open_finding
+        gone = [
+            k for k, tracked in self._open.items() if k not in present and not is_unchecked(tracked)
+        ]
         self._gone_since_ms = {key: self._gone_since_ms.get(key, now_ms) for key in gone}
         for key in gone:
             if now_ms - self._gone_since_ms[key] >= self._hold_ms:
@@ -116,15 +120,18 @@ class FindingWatch:
         """Return the notices that a receiver lacks: the gravest beginnings first, then the ends."""
         told = self.told.receivers.get(receiver, {})
         begun = [
-            each
-            for key, each in self._open.items()
-            if key not in told or LEVELS.index(each.level) < LEVELS.index(told[key].level)
+            finding
+            for key, finding in self._open.items()
+            if key not in told or LEVELS.index(finding.level) < LEVELS.index(told[key].level)
         ]
-        begun.sort(key=lambda each: LEVELS.index(each.level))
+        begun.sort(key=lambda finding: LEVELS.index(finding.level))
         ended = [e for key, e in told.items() if key not in self._open and not self._goes_on(e)]
         return [
-            *(_notice(each, "firing", self._details.get(each.key, ""), wall_ms) for each in begun),
-            *(_notice(each, "resolved", "", wall_ms) for each in ended),
+            *(
+                _notice(finding, "firing", self._details.get(finding.key, ""), wall_ms)
+                for finding in begun
+            ),
+            *(_notice(finding, "resolved", "", wall_ms) for finding in ended),
         ]
 
     def _goes_on(self, ended: OpenFinding) -> bool:
@@ -133,19 +140,22 @@ class FindingWatch:
         It also persists while its subject has another fault, as when a token has expired.
         """
         return any(
-            (each.check == ended.check and not set(each.nodes).isdisjoint(ended.nodes))
-            or (each.subject and (each.source, each.subject) == (ended.source, ended.subject))
-            for each in self._open.values()
+            (finding.check == ended.check and not set(finding.nodes).isdisjoint(ended.nodes))
+            or (
+                finding.subject
+                and (finding.source, finding.subject) == (ended.source, ended.subject)
+            )
+            for finding in self._open.values()
         )
 
     def on_sent(self, receiver: str, notices: Iterable[FindingNotice]) -> None:
         """Record that a receiver has got some of the notices of the latest `due`."""
         told = self.told.receivers.setdefault(receiver, {})
-        for each in notices:
-            if each.change == "firing":
-                told[each.key] = self._open[each.key]
+        for notice in notices:
+            if notice.change == "firing":
+                told[notice.key] = self._open[notice.key]
             else:
-                del told[each.key]
+                del told[notice.key]
 
 
 def _opened(source: str, finding: Finding, wall_ms: int) -> OpenFinding:

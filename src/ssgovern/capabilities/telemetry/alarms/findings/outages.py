@@ -56,12 +56,12 @@ class ControllerContact:
 
 def check_outage(facts: Facts, candidates: Collection[int], since_ms: int) -> Iterator[Finding]:
     """Report an outage that has ended after `since_ms`."""
-    known = (each.notices for node, each in facts.items() if node in candidates)
-    recent = [each for each in known if each.controller_found_ms > since_ms]
+    known = (node_facts.notices for node, node_facts in facts.items() if node in candidates)
+    recent = [notice for notice in known if notice.controller_found_ms > since_ms]
     if 2 * len(recent) <= len(candidates):
         return
-    ended_ms = min(each.controller_found_ms for each in recent)
-    lasted_ms = ended_ms - max(each.controller_lost_ms for each in recent)
+    ended_ms = min(notice.controller_found_ms for notice in recent)
+    lasted_ms = ended_ms - max(notice.controller_lost_ms for notice in recent)
     if lasted_ms >= _OUTAGE_MS_MIN:
         until = f"{datetime.fromtimestamp(ended_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
         outage = found("majority-lost", "warning", lasted=span(lasted_ms), until=until)

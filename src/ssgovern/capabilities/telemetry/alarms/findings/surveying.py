@@ -85,14 +85,14 @@ class ClusterSurvey:
         health, facts = await monitor.health(is_admin=True), monitor.known_facts
         if not health.versions:
             raise UnavailableError("no facts have been collected")
-        self._silent = {each.node_id for each in monitor.status().nodes} - health.versions.keys()
+        self._silent = {node.node_id for node in monitor.status().nodes} - health.versions.keys()
         low = [
             found("disk-space", "warning", [node], free=f"{DISK_FREE_BYTES_LOW >> 30} GiB")
-            for node, each in facts.items()
-            if each.disk_free_bytes < DISK_FREE_BYTES_LOW and not each.disk_fault
+            for node, node_facts in facts.items()
+            if node_facts.disk_free_bytes < DISK_FREE_BYTES_LOW and not node_facts.disk_fault
         ]
         since_ms = context.runtime.wall_ms() - 1000 * (context.settings.notice_after_s + _OUTAGE_S)
-        voters = [each.node_id for each in monitor.status().nodes if each.candidate]
+        voters = [node.node_id for node in monitor.status().nodes if node.candidate]
         access = state_to_show(context.access.state)
         return [
             *for_people(list(with_causes(health.findings))),
@@ -111,8 +111,11 @@ class ClusterSurvey:
         if not await service.collectors(cluster):
             return []
         answer = await service.ask(cluster, CollectorsQuery(), None)
-        full = [each for each in answer.collectors if each.problem]
-        return [about_collector("collector-storage", each.id, each.problem) for each in full]
+        full = [collector for collector in answer.collectors if collector.problem]
+        return [
+            about_collector("collector-storage", collector.id, collector.problem)
+            for collector in full
+        ]
 
     async def _alarms(self) -> list[Finding]:
         registry = await self._context.cluster.registry(LEDGER.namespace)
@@ -159,23 +162,23 @@ class ClusterSurvey:
     async def _bridges(self) -> list[Finding]:
         reports = await bridge_reports(await self._context.cluster.registry())
         now_ms = self._context.runtime.wall_ms()
-        return [finding for each in reports for finding in each.findings(now_ms)]
+        return [finding for report in reports for finding in report.findings(now_ms)]
 
 
 def for_people(findings: list[Finding]) -> Iterator[Finding]:
     """Reduce the health findings to one message for each thing that needs attention."""
-    is_any_away = any(each.check == "node-away" for each in findings)
+    is_any_away = any(finding.check == "node-away" for finding in findings)
     why_away = {
-        each.nodes: each
-        for each in findings
-        if each.check == "unreachable" and not (each.changes_rating or each.cause)
+        finding.nodes: finding
+        for finding in findings
+        if finding.check == "unreachable" and not (finding.changes_rating or finding.cause)
     }
-    for each in findings:
-        if each.check == "node-away":
+    for finding in findings:
+        if finding.check == "node-away":
             # The rating only counts the nodes that are away.
-            detail = why_away[each.nodes].detail if each.nodes in why_away else each.detail
-            yield replace(each, problem=f"{named(each.nodes)} is away", detail=detail)
-        elif each.check == "copies-missing" and is_any_away:
-            yield replace(each, level="advice")
-        elif each.check not in _WHILE_CHANGING and each not in why_away.values():
-            yield each
+            detail = why_away[finding.nodes].detail if finding.nodes in why_away else finding.detail
+            yield replace(finding, problem=f"{named(finding.nodes)} is away", detail=detail)
+        elif finding.check == "copies-missing" and is_any_away:
+            yield replace(finding, level="advice")
+        elif finding.check not in _WHILE_CHANGING and finding not in why_away.values():
+            yield finding

@@ -53,21 +53,21 @@ async def _fill(visit: PageVisit) -> None:
     history = await operations.history(
         bodies.AlarmHistoryQuery(namespace=namespace, limit=_EVENTS_SHOWN)
     )
-    may_silence, may_test = (may(visit.site, visit.call, each) for each in (SILENCING, "admin"))
+    may_silence, may_test = (may(visit.site, visit.call, right) for right in (SILENCING, "admin"))
     words, most = AlarmWords(visit.call.renderer.language), limits.CONSOLE_ROWS_MAX
     # An idle service is no news, so it is only counted beside its rule.
-    listed = [each for each in found.alarms if each.is_open or each.phase != "no-data"]
+    listed = [alarm for alarm in found.alarms if alarm.is_open or alarm.phase != "no-data"]
     wanted = visit.address.text("q").casefold()
     listed = [e for e in listed if wanted in f"{e.service} {e.name} {e.subject}".casefold()]
-    own = {(each.service, each.name) for each in found.rules}
+    own = {(rule.service, rule.name) for rule in found.rules}
     states = Counter(
         (e.service if (e.service, e.name) in own else EVERY, e.name, e.phase) for e in found.alarms
     )
     of_receivers = {
         AlarmSentence.OF_RECEIVER(name, error) for name, error in found.failures.items()
     }
-    problems = [each for each in found.problems if each not in of_receivers]
-    rules = [each for each in found.rules if wanted in f"{each.service} {each.name}".casefold()]
+    problems = [problem for problem in found.problems if problem not in of_receivers]
+    rules = [rule for rule in found.rules if wanted in f"{rule.service} {rule.name}".casefold()]
     rules.sort(key=lambda e: (not states[e.service, e.name, "firing"], not e.problem))
     rows = await visit.rendered("alarm_rows", listed[:most], words, may_silence)
     visit.show("problems", "alarm_problems", problems, words)
@@ -79,16 +79,16 @@ async def _fill(visit: PageVisit) -> None:
     visit.show("receivers", "alarm_receivers", found, words, may_test)
     names = _names_in(visit.site, visit.reach(), namespace, found)
     visit.show("silences", "alarm_silences", found.silences, may_silence)
-    visit.show("new-silence", "alarm_new_silence", may_silence, *(each[:most] for each in names))
+    visit.show("new-silence", "alarm_new_silence", may_silence, *(parts[:most] for parts in names))
 
 
 def _names_in(
     site: Site, reach: Reach | None, namespace: str, found: bodies.AlarmOverview
 ) -> tuple[list[str], list[str]]:
     """Return the services and the alarms that a silence can name."""
-    services = {each.key.service for each in site.summary.within(reach).of_namespace(namespace)}
-    services |= {each.service for each in found.rules} | {each.service for each in found.alarms}
-    names = {each.name for each in found.rules} | {each.name for each in found.alarms}
+    services = {counts.key.service for counts in site.summary.within(reach).of_namespace(namespace)}
+    services |= {rule.service for rule in found.rules} | {alarm.service for alarm in found.alarms}
+    names = {rule.name for rule in found.rules} | {alarm.name for alarm in found.alarms}
     return sorted(services - {EVERY}), sorted(names)
 
 
@@ -98,7 +98,9 @@ class _AlarmActions:
 
     async def silence(self, call: ConsoleCall) -> Response:
         """Add a silence, from the form or from the button of an alarm."""
-        given = call.query | {name: each[0].strip() for name, each in (await form_of(call)).items()}
+        given = call.query | {
+            name: values[0].strip() for name, values in (await form_of(call)).items()
+        }
         if (duration_ms := _DURATIONS_MS.get(given.get("for", ""))) is None:
             raise InvalidArgumentError(
                 f"for must be one of {', '.join(_DURATIONS_MS)}", field="for"

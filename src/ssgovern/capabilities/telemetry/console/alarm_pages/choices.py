@@ -43,4 +43,4 @@ async def _routes(site: Site, call: ConsoleCall) -> list[str]:
     visit = PageVisit(site, call, address)
     scope = visit.scope(visit.window("1h"))
     answer = await visit.ask(BreakdownQuery(**scope, service=service, by="route", top=_ROUTES_MAX))
-    return [each.name for each in answer.groups if each.name.split(" ", 1)[-1].startswith("/")]
+    return [calls.name for calls in answer.groups if calls.name.split(" ", 1)[-1].startswith("/")]

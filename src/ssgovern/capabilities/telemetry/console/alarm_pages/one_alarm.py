@@ -71,10 +71,12 @@ async def _fill(visit: PageVisit) -> None:
     history = await operations.history(
         bodies.AlarmHistoryQuery(**scope, limit=limits.ALARMS_EVENTS_MAX)
     )
-    events = [each for each in history.events if each.key == named.key]
-    present = next((each for each in found.alarms if each.key == named.key), None)
+    events = [event for event in history.events if event.key == named.key]
+    present = next(
+        (shown_alarm for shown_alarm in found.alarms if shown_alarm.key == named.key), None
+    )
     rules = [e for e in found.rules if e.name == named.name and e.service in (named.service, EVERY)]
-    rule = max(rules, key=lambda each: each.service != EVERY, default=None)
+    rule = max(rules, key=lambda watched_rule: watched_rule.service != EVERY, default=None)
     alarm = present or (events[0] if events else named)
     may_silence = may(visit.site, visit.call, SILENCING)
     visit.show("facts", "alarm_facts", alarm, present, rule, words, may_silence)
@@ -117,7 +119,7 @@ async def _show_causes(
     changes, involved = list(filter(is_suspect, found.changes)), {alarm.service}
     may_trace, fault = may(visit.site, visit.call, "telemetry-read"), ""
     try:
-        if fired_ms and any(alarm.service not in ranking.services_of(each) for each in changes):
+        if fired_ms and any(alarm.service not in ranking.services_of(change) for change in changes):
             involved |= await involved_callees(visit, alarm, fired_ms, may_trace=may_trace)
         if fired_ms and may_trace and (thrown := await exceptions_behind(visit, alarm, fired_ms)):
             linked = [(e, visit.address.to(e.page, **e.parameters)) for e in thrown]
@@ -129,13 +131,13 @@ async def _show_causes(
     # The page's range is that of its charts, not of this evidence.
     visit.covered = None
     likely = ranking.likeliest(changes, involved, fired_ms)
-    others = [each for each in changes if each not in likely][: MARKS_MAX - len(likely)]
-    shown = sorted((*likely, *others), key=lambda each: -each.time_ms)
+    others = [change for change in changes if change not in likely][: MARKS_MAX - len(likely)]
+    shown = sorted((*likely, *others), key=lambda change: -change.time_ms)
     more = found.more or len(shown) < len(changes)
     found = found.model_copy(update={"changes": shown, "more": more})
     may_undo = may(visit.site, visit.call, "config-publish")
-    marks = [each for each in marks_of(visit, found) if each.time_ms >= window.since_ms]
-    numbers = {each.id: len(marks) - n for n, each in enumerate(shown[: len(marks)])}
+    marks = [mark for mark in marks_of(visit, found) if mark.time_ms >= window.since_ms]
+    numbers = {change.id: len(marks) - n for n, change in enumerate(shown[: len(marks)])}
     rows = [await visit.rendered("change_rows", e, may_undo, numbers) for e in (likely, others)]
     visit.show("changes", "alarm_changes", found, *rows, len(others), fault)
     return marks
@@ -164,16 +166,16 @@ async def _call_charts(
     wanted: dict[str, Any] = {"service": alarm.service, "by": by, "top": _GROUPS_MAX}
     found = await visit.ask(CallSeriesQuery(**visit.scope(window) | wanted))
     name = alarm.subject if by else ""
-    points = [point for each in found.series if each.name == name for point in each.points]
+    points = [point for series in found.series if series.name == name for point in series.points]
     # An interval whose reports are still arriving would look like a fall in the rate.
-    points = [each for each in points if each.time_ms + limits.ALARMS_LAG_MS < visit.now_ms]
+    points = [point for point in points if point.time_ms + limits.ALARMS_LAG_MS < visit.now_ms]
     percentile = alarm.metric if alarm.metric in ("p50", "p95") else "p99"
     drawn: list[tuple[str, str, ChartUnit, Callable[[CallPoint], float]]] = [
-        ("errors", "error-ratio", formats.SHARES, lambda each: each.errors / (each.calls or 1)),
+        ("errors", "error-ratio", formats.SHARES, lambda point: point.errors / (point.calls or 1)),
         ("latency", percentile, formats.DURATIONS, lambda e: getattr(e, f"{percentile}_ms")),
-        ("rate", "rate", formats.RATES, lambda each: each.rate),
+        ("rate", "rate", formats.RATES, lambda point: point.rate),
     ]
-    drawn.sort(key=lambda each: each[1] != alarm.metric)
+    drawn.sort(key=lambda chart: chart[1] != alarm.metric)
     axis = TimeAxis(window, found.step_ms, marks)
     return [
         axis.chart(

@@ -62,17 +62,17 @@ async def fill_tables(visit: PageVisit) -> None:
         return
     first, size = at.number("first", _SENDERS_MAX), limits.CONSOLE_PAGE
     rows = _rows(machines.machines, window, columns[:3])[first : first + size]
-    if shown := sorted((each.sender for each in rows), key=lambda each: each.machine):
+    if shown := sorted((row.sender for row in rows), key=lambda sampled: sampled.machine):
         # The ranking has already named the services, and finding them is the costly part.
         plain = of_machines.model_copy(update={"service": ""}).focused(has_placement=False)
-        detailed = await visit.ask(plain.focused(machines=[each.machine for each in shown]))
-        more = {each.machine: {"samples": each.samples} for each in detailed.machines}
+        detailed = await visit.ask(plain.focused(machines=[sampled.machine for sampled in shown]))
+        more = {machine.machine: {"samples": machine.samples} for machine in detailed.machines}
         rows = _rows([e.model_copy(update=more.get(e.machine)) for e in shown], window, columns[:3])
     visit.show("machines", "machines", rows, columns, measures.CONTAINER_LIMITS)
     runtimes = await visit.ask(of_runtimes.focused(**_ranking(own_columns[:1])))
     skip = at.number("skip", max(len(runtimes.runtimes) - 1, 0))
     rows = _rows(runtimes.runtimes, window, own_columns[:1])[skip : skip + size]
-    if keys := {_key_of(each.sender) for each in rows}:
+    if keys := {_key_of(row.sender) for row in rows}:
         on, services, _ = map(list, zip(*keys, strict=True))
         found = await visit.ask(of_runtimes.focused(machines=on, services=services, is_whole=True))
         rows = _rows([e for e in found.runtimes if _key_of(e) in keys], window, own_columns[:1])
@@ -81,8 +81,8 @@ async def fill_tables(visit: PageVisit) -> None:
 
 
 def _ranking(order: Sequence[Measure]) -> dict[str, list[str]]:
-    names = [name for each in order for name in each.quantity.names]
-    return {"ranked_by": [each.of or each.key for each in order], "names": names}
+    names = [name for measure in order for name in measure.quantity.names]
+    return {"ranked_by": [measure.of or measure.key for measure in order], "names": names}
 
 
 def _key_of(sender: SampledMachine | SampledRuntime) -> tuple[str, str, str]:
@@ -100,7 +100,9 @@ async def fill_charts(visit: PageVisit) -> None:
     if wanted["service"]:
         changed = await changes_in(visit, window, wanted["service"], MARKS_MAX)
         rows = _rows(runtimes, window, measures.RUNTIME_COLUMNS[:1])
-        shown = [each for each in measures.OF_RUNTIMES if len(rows) == 1 or not each.has_parts]
+        shown = [
+            measure for measure in measures.OF_RUNTIMES if len(rows) == 1 or not measure.has_parts
+        ]
         own = measures.RUNTIME_LIMITS if len(rows) == 1 else {}
         charts, is_cut = await _charts(visit, window, scope, rows, shown, marks_of(visit, changed))
     else:
@@ -137,7 +139,7 @@ async def charts_of_quantity(
         scope = visit.scope(window) | {"service": service}
         senders = (await visit.ask(RuntimesQuery(**scope, top=_SENDERS_MAX))).runtimes
     known = measures.OF_MACHINES if machine else measures.OF_RUNTIMES
-    shown = [each for each in known if (each.of or each.key) == quantity]
+    shown = [measure for measure in known if (measure.of or measure.key) == quantity]
     rows = _rows(senders, window, shown)
     return (await _charts(visit, window, scope, rows, shown, marks, threshold))[0]
 
@@ -154,14 +156,14 @@ def _rows(
     """
     rows = []
     for sender in senders:
-        time_ms = max((each.time_ms for each in sender.samples), default=0)
-        recent = (each for each in sender.samples if time_ms - each.time_ms < STALE_MS)
-        readings = readings_of((each.name, each.labels, each.value) for each in recent)
+        time_ms = max((sample.time_ms for sample in sender.samples), default=0)
+        recent = (sample for sample in sender.samples if time_ms - sample.time_ms < STALE_MS)
+        readings = readings_of((sample.name, sample.labels, sample.value) for sample in recent)
         rows.append(SenderRow(sender, readings, time_ms, window.until_ms - time_ms >= STALE_MS))
 
     def height(row: SenderRow) -> float:
         # Rounded, so that rows do not change places at every update.
-        return round(max((each.value(row.readings) or 0 for each in order), default=0), 1)
+        return round(max((measure.value(row.readings) or 0 for measure in order), default=0), 1)
 
     return sorted(rows, key=lambda row: (row.is_stale, -height(row)))
 
@@ -182,10 +184,10 @@ async def _charts(
         # Instances in different languages, or with different agents, have different sources.
         sources = filter(None, (measure.quantity.source(row.readings) for row in rows))
         series, step_ms = list[SampleSeries](), 0
-        for name in dict.fromkeys(name for each in sources for name in each.names):
+        for name in dict.fromkeys(name for source in sources for name in source.names):
             query = SampleSeriesQuery(**scope, name=name, top=_SERIES_MAX, points=_POINTS)
             found = await visit.ask(query)
-            series += [each for each in found.series if each.name == name]
+            series += [time_series for time_series in found.series if time_series.name == name]
             step_ms, is_cut = found.step_ms, is_cut or found.more
         if step_ms:
             lines = _lines(series, measure, ranks)
@@ -203,9 +205,11 @@ def _lines(
     a machine has the lines that its source defines.
     """
     steps: defaultdict[tuple[str, int], list[tuple[str, str, float]]] = defaultdict(list)
-    for each in series:
-        for time_ms, mean, _ in each.points:
-            steps[each.instance, time_ms].append((each.name, each.labels, mean))
+    for time_series in series:
+        for time_ms, mean, _ in time_series.points:
+            steps[time_series.instance, time_ms].append(
+                (time_series.name, time_series.labels, mean)
+            )
     lines: dict[str, list[tuple[int, float]]] = {}
     for instance, time_ms in sorted(steps, key=lambda step: (ranks.get(step[0], len(ranks)), step)):
         readings = readings_of(steps[instance, time_ms])

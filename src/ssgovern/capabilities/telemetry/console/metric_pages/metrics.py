@@ -66,17 +66,20 @@ async def charts_of_metric(
     axis, charts = TimeAxis(window, found.step_ms, marks), []
     for metric in found.metrics:
         unit = _UNITS.get(metric.unit, _PLAIN)
-        has_buckets = any(each.total.p95 is not None for each in metric.lines)
+        has_buckets = any(line.total.p95 is not None for line in metric.lines)
         shows = {"counter": "rate", "gauge": "sum"}.get(
             metric.kind, "p95" if has_buckets else "mean"
         )
-        lines = {each.name: _points(each, shows) for each in metric.lines}
+        lines = {line.name: _points(line, shows) for line in metric.lines}
         factors = {shows: 1}
         if metric.kind == "counter":
             unit, factors = _PER_MINUTE, {"per-minute": 1, "per-second": 60}
         elif has_buckets and not by:
             shows = "spread"
-            lines = {each: _points(metric.lines[0], each) for each in ("mean", "p50", "p95", "p99")}
+            lines = {
+                statistic: _points(metric.lines[0], statistic)
+                for statistic in ("mean", "p50", "p95", "p99")
+            }
             factors = dict.fromkeys(lines, 1)
         level = next((factors[stat] * e for stat, e in thresholds.items() if stat in factors), None)
         chart = axis.chart(f"{metric.kind}-{name}-{metric.unit}".encode().hex(), unit, lines, level)
@@ -86,7 +89,7 @@ async def charts_of_metric(
 
 def _points(line: MetricLine, figure: str) -> Points:
     factor = 60 if figure == "rate" else 1
-    values = ((each.time_ms, getattr(each, figure)) for each in line.points)
+    values = ((point.time_ms, getattr(point, figure)) for point in line.points)
     return [(time_ms, factor * value) for time_ms, value in values if value is not None]
 
 
@@ -107,7 +110,11 @@ async def _fill(visit: PageVisit) -> None:
     marks, charts = marks_of(visit, changed), []
     names = sorted(attributes, key=lambda name: name.startswith(_OF_FRAMEWORKS))
     for name in names[first : first + _PAGE]:
-        splits = ("version", "instance", *(f"attribute.{each}" for each in attributes[name]))
+        splits = (
+            "version",
+            "instance",
+            *(f"attribute.{attribute}" for attribute in attributes[name]),
+        )
         by = at.text("by") if at.text("by") in splits else ""
         charts += await charts_of_metric(visit, window, service, name, by, marks)
     visit.show("charts", "metric_charts", charts, changed, first, _PAGE, len(attributes))

@@ -13,5 +13,5 @@ async def fill(visit: PageVisit) -> None:
     scope = {**visit.scope(visit.window()), "service": at.text("service")}
     tree = await visit.ask(CallTreeQuery(**scope, route=at.text("route")))
     routes = await visit.ask(BreakdownQuery(**scope, top=limits.CONSOLE_PAGE))
-    visit.show("routes", "tree_routes", [each.name for each in routes.groups])
+    visit.show("routes", "tree_routes", [calls.name for calls in routes.groups])
     visit.show("tree", "tree", tree, await visit.rendered("hops", tree.hops))

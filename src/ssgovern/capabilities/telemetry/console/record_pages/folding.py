@@ -25,7 +25,7 @@ class ShownRow(NamedTuple):
 
 def folded(rows: Sequence[WaterfallRow], levels: int, toggled: str) -> list[ShownRow]:
     """Show `levels` levels, or all if that is 0, but do the opposite at the `toggled` rows."""
-    keys = [each for each in toggled.split(".") if each]
+    keys = [part for part in toggled.split(".") if part]
     shown, index = [], 0
     while index < len(rows):
         row, end = rows[index], index + 1
@@ -36,10 +36,14 @@ def folded(rows: Sequence[WaterfallRow], levels: int, toggled: str) -> list[Show
             if (0 < levels <= row.depth + 1) != (key in keys):
                 while end < len(rows) and rows[end].depth > row.depth:
                     end += 1
-            others = [each for each in keys if each != key] if key in keys else [*keys, key]
+            others = [other for other in keys if other != key] if key in keys else [*keys, key]
             below = rows[index + 1 : end]
             fold = ".".join(others[-_TOGGLED_MAX:]) or "."
-            shown.append(ShownRow(row, fold, len(below), any(each.span.failed for each in below)))
+            shown.append(
+                ShownRow(
+                    row, fold, len(below), any(waterfall_row.span.failed for waterfall_row in below)
+                )
+            )
         index = end
     return shown
 
@@ -51,7 +55,7 @@ def found(rows: Sequence[WaterfallRow], text: str, *, failed: bool) -> list[Show
     depth = 0
     for row in reversed(rows):
         content = _text_of(row.span) if words else ""
-        is_match = (row.span.failed or not failed) and all(each in content for each in words)
+        is_match = (row.span.failed or not failed) and all(word in content for word in words)
         if is_match or row.depth < depth:
             shown.append(ShownRow(row, is_match=is_match))
             depth = row.depth
@@ -60,6 +64,6 @@ def found(rows: Sequence[WaterfallRow], text: str, *, failed: bool) -> list[Show
 
 def _text_of(span: TraceSpan) -> str:
     texts = [span.service, span.name, span.peer, span.instance, span.message, span.span_id]
-    for attributes in (span.attributes, *(each.attributes for each in span.events)):
+    for attributes in (span.attributes, *(event.attributes for event in span.events)):
         texts += (f"{key}={value}" for key, value in attributes.items())
     return "\n".join(texts).casefold()

@@ -89,7 +89,7 @@ async def _fill_around(visit: PageVisit) -> None:
     lines = (await visit.ask(query)).logs[::-1]
     # Long stack traces may not fit on a page; drop the lines farthest from the chosen one.
     while len(lines) > 1 and (
-        sum(len(each.model_dump_json()) for each in lines) > limits.TELEMETRY_PAGE_TEXT_BYTES_MAX
+        sum(len(line.model_dump_json()) for line in lines) > limits.TELEMETRY_PAGE_TEXT_BYTES_MAX
     ):
         before = sum((e.time_us, e.id) < (query.around_us, query.around_id) for e in lines)
         del lines[0 if 2 * before >= len(lines) else -1]
@@ -98,11 +98,11 @@ async def _fill_around(visit: PageVisit) -> None:
 
 def _bars(at: PageAddress, summary: LogSummary, window: TimeWindow) -> list[HistogramBar]:
     axis, bars = TimeAxis(window, 0), []
-    most = max((sum(each.levels.values()) for each in summary.points), default=1)
+    most = max((sum(log_point.levels.values()) for log_point in summary.points), default=1)
     for point in summary.points:
         end_ms, y, layers = point.time_ms + summary.step_ms, 100.0, []
         for name, levels in _LAYERS.items():
-            if lines := sum(point.levels.get(each, 0) for each in levels):
+            if lines := sum(point.levels.get(level, 0) for level in levels):
                 # One error among thousands of lines stays visible.
                 height = max(round(94 * lines / most, 1), 3.0)
                 layers.append((name, y := round(y - height, 1), height))

@@ -61,12 +61,12 @@ async def fill_traces(visit: PageVisit) -> None:
         found, progress = await visit.ask(query), 1.0
     rows, older = found.traces, ""
     if order == "newest":
-        rows = sorted(rows, key=lambda each: -each.start_us)
+        rows = sorted(rows, key=lambda trace: -trace.start_us)
         if found.more and found.next_until_ms and progress == 1:
             # The next page, of older traces, must end at least 1 ms before this page ends.
             # Otherwise paging would get stuck if all traces on this page began in one millisecond.
             older = at.but(before=min(found.next_until_ms, found.until_ms - 1))
-    longest_us = max((each.duration_us for each in rows), default=0) or 1
+    longest_us = max((trace.duration_us for trace in rows), default=0) or 1
     visit.show("found", "traces", rows, longest_us, older, progress)
 
 
@@ -83,10 +83,10 @@ async def fill_trace(visit: PageVisit) -> None:
     if not rows:
         visit.show("spans", "no_spans")
         return
-    total_us = max(each.end_us for each in rows) or 1
-    slowest = max(rows, key=lambda each: (each.span.route != WAITING, each.own_us))
-    failed = max((e for e in rows if e.span.failed), key=lambda each: each.depth, default=None)
-    named = (each for each in rows if at.text("span") in (each.id, each.span.span_id))
+    total_us = max(row.end_us for row in rows) or 1
+    slowest = max(rows, key=lambda row: (row.span.route != WAITING, row.own_us))
+    failed = max((e for e in rows if e.span.failed), key=lambda row: row.depth, default=None)
+    named = (row for row in rows if at.text("span") in (row.id, row.span.span_id))
     chosen = next(named, failed or slowest)
     is_searched = bool(at.text("find") or at.text("failed"))
     shown = (
@@ -94,14 +94,12 @@ async def fill_trace(visit: PageVisit) -> None:
         if is_searched
         else folding.folded(rows, at.number("levels"), at.text("fold"))
     )
-    place = next((n for n, each in enumerate(shown) if each.row is chosen), 0) * bool(
-        at.text("span")
-    )
+    place = next((n for n, row in enumerate(shown) if row.row is chosen), 0) * bool(at.text("span"))
     first = at.number("first", max(len(shown) - 1, 0)) or place - place % _SPANS_PER_PAGE
-    services = list(dict.fromkeys(each.span.service for each in rows))
+    services = list(dict.fromkeys(row.span.service for row in rows))
     page = shown[first : first + _SPANS_PER_PAGE]
     lines = await visit.rendered("span_rows", page, total_us, chosen, slowest, services, first)
-    matches = sum(each.is_match for each in shown) if is_searched else None
+    matches = sum(row.is_match for row in shown) if is_searched else None
     visit.show("facts", "trace_facts", trace, rows, total_us, slowest, failed, len(services))
     visit.show("spans", "spans", lines, total_us, first, _SPANS_PER_PAGE, len(shown), matches)
     visit.show("span", "span", chosen, trace.resources.get(chosen.span.resource, {}))
@@ -148,7 +146,7 @@ def page_of_lines(at: PageAddress, found: LogLineList) -> tuple[Sequence[LogLine
     # one. The next page therefore queries that millisecond again, and skips the lines that were
     # already shown.
     last_ms = lines[-1].time_us // 1000
-    skip = sum(each.time_us // 1000 == last_ms for each in found.logs[:end])
+    skip = sum(log.time_us // 1000 == last_ms for log in found.logs[:end])
     if skip > _SKIPPED_MAX:
         return lines, at.but(before=last_ms)
     return lines, at.but(before=last_ms + 1, skip=skip)

@@ -70,6 +70,6 @@ async def scanned[A: TelemetryAnswer](
                 scan.due_s = clock() + (_REST_FACTOR * scan.spent_s if scan.spent_s > 1 else 0)
         shown: Any = scan.whole or scan.found
         visit.is_unfinished |= scan.search is not None
-    visit.missing |= {each["id"]: each["reason"] for each in shown["missing"]}
+    visit.missing |= {collector["id"]: collector["reason"] for collector in shown["missing"]}
     visit.thinned_until_ms = max(visit.thinned_until_ms, shown["thinned_until_ms"])
     return cast("A", query.answer.model_validate(shown)), shown["progress"]

@@ -75,11 +75,16 @@ def waterfall(spans: Sequence[TraceSpan]) -> list[WaterfallRow]:
             index, row = stack.pop()
             rows[index] = row
             below = [(e, _child_row(spans[e], row)) for e in children[index] if e not in rows]
-            below.sort(key=lambda each: each[1].start_us)
-            rows[index] = row._replace(own_us=_uncovered_us(row, [each for _, each in below]))
+            below.sort(key=lambda entry: entry[1].start_us)
+            rows[index] = row._replace(
+                own_us=_uncovered_us(row, [waterfall_row for _, waterfall_row in below])
+            )
             stack += reversed(below)
             first_us, end_us = min(first_us, row.start_us), max(end_us, row.end_us)
-    return [each._replace(start_us=each.start_us - first_us) for each in rows.values()]
+    return [
+        waterfall_row._replace(start_us=waterfall_row.start_us - first_us)
+        for waterfall_row in rows.values()
+    ]
 
 
 def _near(span: TraceSpan, first_us: int, end_us: int, offset_us: int = 0) -> int:

@@ -50,9 +50,9 @@ def judged(graph: CallGraph, bounds: NamespaceBounds = _USUAL) -> dict[str, Judg
     A service that is slow only because a service that it calls is slow gets the condition
     `waiting`.
     """
-    received = {each.service: each for each in graph.services}
+    received = {service_calls.service: service_calls for service_calls in graph.services}
     waits: dict[str, str] = {}
-    for edge in sorted(graph.edges, key=lambda each: each.p99_ms):
+    for edge in sorted(graph.edges, key=lambda call_edge: call_edge.p99_ms):
         own = received.get(edge.caller)
         # Ignore a callee that gets fewer than one call per hundred requests of the caller. It
         # cannot affect the caller's p99.
@@ -73,14 +73,14 @@ def judged(graph: CallGraph, bounds: NamespaceBounds = _USUAL) -> dict[str, Judg
 
 def slowest(services: Iterable[JudgedService]) -> list[JudgedService]:
     """Sort the called services by p99. Services that only wait for a slow callee come last."""
-    called = (each for each in services if each.calls.calls)
-    return sorted(called, key=lambda each: (bool(each.waits_for), -each.calls.p99_ms))
+    called = (service for service in services if service.calls.calls)
+    return sorted(called, key=lambda service: (bool(service.waits_for), -service.calls.p99_ms))
 
 
 def failing(services: Iterable[JudgedService]) -> list[JudgedService]:
     """Return the services that have errors, the one with the highest error ratio first."""
-    found = (each for each in services if each.calls.errors)
-    return sorted(found, key=lambda each: -each.calls.errors / each.calls.calls)
+    found = (service for service in services if service.calls.errors)
+    return sorted(found, key=lambda service: -service.calls.errors / service.calls.calls)
 
 
 def near(pairs: Collection[Pair], start: str, depth: int) -> dict[Pair, int]:

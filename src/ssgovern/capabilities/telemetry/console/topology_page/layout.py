@@ -65,7 +65,7 @@ def lay_out(
     if previous and (previous.shape, set(previous.nodes), set(previous.routes)) == wanted:
         return previous
     before = {} if previous is None else {(n, "", -1): y for n, (_, y) in previous.nodes.items()}
-    parts = [_lay_out_part(*each, shape, before) for each in _connected(names, links)]
+    parts = [_lay_out_part(*component, shape, before) for component in _connected(names, links)]
     pitch = shape.width + shape.gap_x
     bottoms = [_MARGIN_Y + 16] * max(_COLUMNS, *(part.width // pitch for part in parts), 0)
     whole = GraphLayout(shape, 0, 0, {}, {})
@@ -181,7 +181,7 @@ def _chains(links: Sequence[Pair], column_of: Mapping[str, int]) -> dict[Pair, l
     for link in links:
         left, right = sorted(link, key=column_of.__getitem__)
         between = range(column_of[left] + 1, column_of[right]) if passages <= _PASSAGES_MAX else ()
-        chains[link] = [(left, "", -1), *((*link, each) for each in between), (right, "", -1)]
+        chains[link] = [(left, "", -1), *((*link, rank) for rank in between), (right, "", -1)]
     return chains
 
 

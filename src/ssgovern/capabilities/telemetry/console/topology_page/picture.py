@@ -86,7 +86,7 @@ def picture_of(
         label = free or places[0]
         drawn.append(DrawnEdge(pair, calls, condition, path, round(width, 1), label, bool(free)))
     # Edges in trouble are drawn last, on top of the others.
-    drawn.sort(key=lambda each: (each.condition in ("slow", "failing"), each.pair))
+    drawn.sort(key=lambda edge: (edge.condition in ("slow", "failing"), edge.pair))
     return TopologyPicture(layout, drawn, is_roomy)
 
 

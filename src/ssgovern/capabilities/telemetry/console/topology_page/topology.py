@@ -40,11 +40,11 @@ _LAYERS_MAX = 8
 _FINDINGS = 3
 _CLIENTS_FRESH_S = 5.0
 _ORDERS: dict[str, Callable[[JudgedService], float]] = {
-    "rate": lambda each: -each.calls.calls,
+    "rate": lambda service: -service.calls.calls,
     "name": lambda _: 0,
-    "errors": lambda each: -each.calls.errors / (each.calls.calls or 1),
-    "p50": lambda each: -each.calls.p50_ms,
-    "p99": lambda each: -each.calls.p99_ms,
+    "errors": lambda service: -service.calls.errors / (service.calls.calls or 1),
+    "p50": lambda service: -service.calls.p50_ms,
+    "p99": lambda service: -service.calls.p99_ms,
 }
 
 
@@ -78,7 +78,9 @@ class TopologyPage:
         at = visit.address
         window, widened, whole = await _latest_graph(visit)
         registered = visit.site.summary.within(visit.reach()).of_namespace(at.namespace)
-        known = {each.key.service for each in registered} | {e.service for e in whole.services}
+        known = {service_counts.key.service for service_counts in registered} | {
+            e.service for e in whole.services
+        }
         around = at.text("around") or next(
             (name for name in sorted(known) if name.casefold() == at.text("q").casefold()), ""
         )
@@ -99,7 +101,7 @@ class TopologyPage:
         if not whole.more:
             subscribed, is_certain = await subscriptions_of(visit, whole)
         dotted, unmeasured = subscribed.pairs - measured.keys(), subscribed.unmeasured(whole)
-        silent = known - {each.service for each in whole.services if each.reports}
+        silent = known - {calls.service for calls in whole.services if calls.reports}
         unseen = silent | {callee for _, callee in unmeasured}
         pairs = [*measured, *dotted]
         hops = graph.near(pairs, around, depth) if around else dict.fromkeys(pairs, 0)
@@ -114,7 +116,7 @@ class TopologyPage:
         )
         slowest, failing = graph.slowest(services.values()), graph.failing(services.values())
         visit.show("findings", "findings", slowest[:_FINDINGS], failing[:_FINDINGS], widened)
-        tops = [each for each in _TOPS if len(hops) > int(_TOPS[0])]
+        tops = [top_size for top_size in _TOPS if len(hops) > int(_TOPS[0])]
         visit.show("choices", "choices", around, depth, top, tops, *_layers(whole))
         await _show_picture(visit, scene)
         left_out = 0 if around else whole.left_out
@@ -122,7 +124,7 @@ class TopologyPage:
         visit.show("caption", "caption", *counts, is_certain, BOUNDS_ITEM)
         if at.text("around") and not at.text("q"):
             near = {name for pair in hops for name in pair}
-            services = {name: each for name, each in services.items() if name in near}
+            services = {name: service for name, service in services.items() if name in near}
         _show_table(visit, services, unseen)
 
     async def _picture(
@@ -137,7 +139,7 @@ class TopologyPage:
         at = visit.address
         key = at.namespace, at.range, at.text("depth"), around, top, visit.reach()
         last = self._pictures.get(key)
-        shown = {each.pair for each in last.edges} if last else set()
+        shown = {edge.pair for edge in last.edges} if last else set()
         pairs = graph.chosen(hops, measured, top, shown, at.bounds)
         given = pairs, [around] if around else [], last.layout if last else None
         if len(pairs) > _LAID_OUT_HERE_MAX and set(pairs) != shown:
@@ -164,7 +166,7 @@ async def _latest_graph(visit: PageVisit) -> tuple[TimeWindow, str, CallGraph]:
         # The default range ends at the last interval that all services have reported ("settled"). A
         # system that has just started has only newer calls, so try a range that ends now before
         # trying the wider ranges.
-        ranges += [("", False), *((each, True) for each in _WIDER)]
+        ranges += [("", False), *((choice, True) for choice in _WIDER)]
     for wider, is_settled in ranges:
         window = visit.window(wider, settled=is_settled)
         found = await _graph(visit, window, ("", 1))
@@ -189,7 +191,7 @@ async def _graph(
 
 
 def _by_pair(found: CallGraph) -> dict[Pair, CallEdge]:
-    return {(each.caller, each.callee): each for each in found.edges}
+    return {(edge.caller, edge.callee): edge for edge in found.edges}
 
 
 async def subscriptions_of(visit: PageVisit, found: CallGraph) -> tuple[Subscriptions, bool]:

@@ -110,9 +110,11 @@ def sheet_of(state: AccessState, kind: str, name: str, action: str) -> FormValue
         kind,
         name,
         action,
-        sorted(role_names(state), key=lambda each: user is None or each not in user.roles),
+        sorted(
+            role_names(state), key=lambda role_name: user is None or role_name not in user.roles
+        ),
         user.roles if user is not None else () if state else (ADMIN,),
-        sorted(each.name for each in state.users.values() if not each.disabled),
+        sorted(account.name for account in state.users.values() if not account.disabled),
         role.grants if role is not None and kind == "roles" else (Grant("", "", ("read",)),),
         not state,
         _seen(state, kind, name),
@@ -127,10 +129,13 @@ def _seen(state: AccessState, kind: str, name: str) -> str:
 
 def rights_changes(wanted: AccessForm, state: AccessState) -> list[RightsChange]:
     """Return all rights that a user has now, or would have after the form of its roles."""
-    user, presets = state.users.get(wanted.name), {it.name: it for it in _preset_roles(wanted)}
+    user, presets = (
+        state.users.get(wanted.name),
+        {preset_role.name: preset_role for preset_role in _preset_roles(wanted)},
+    )
     actions: dict[tuple[str, str], tuple[set[str], set[str]]] = {}
     for side, names in enumerate((user.roles if user else (), _roles(wanted))):
-        for role in filter(None, (role_named(state, it) or presets.get(it) for it in names)):
+        for role in filter(None, (role_named(state, name) or presets.get(name) for name in names)):
             for grant in role.grants:
                 place = grant.namespace, grant.service
                 actions.setdefault(place, (set(), set()))[side].update(grant.actions)
@@ -208,10 +213,10 @@ async def change(
         case "roles", "add" | "set":
             name = name or wanted.value("name")
             grants = _grants(wanted)
-            if not all(each.namespace and each.service for each in grants):
+            if not all(grant.namespace and grant.service for grant in grants):
                 raise InvalidArgumentError(renderer.say("grant_incomplete"), field="grants")
             await administration.set_role(
-                name, [(each.namespace, each.service, each.actions) for each in grants]
+                name, [(grant.namespace, grant.service, grant.actions) for grant in grants]
             )
         case "roles", "remove":
             await administration.remove_role(name)
@@ -234,17 +239,19 @@ def _check_new(wanted: AccessForm, renderer: Renderer, state: AccessState) -> No
 
 def _roles(wanted: AccessForm) -> list[str]:
     presets = _preset_roles(wanted)
-    of_preset = [each.name for each in presets]
+    of_preset = [preset.name for preset in presets]
     # A user has one job in a namespace, so the new one replaces the others.
-    replaced = {role_of(job, it.grants[0].namespace).name for it in presets for job in PRESETS}
+    replaced = {
+        role_of(job, preset.grants[0].namespace).name for preset in presets for job in PRESETS
+    }
     # With a preset, the form for a new user hides its ticks, so they must give nothing.
     ticked = () if of_preset and wanted.action == "add" else wanted.form.get("roles", ())
-    return list(dict.fromkeys([*(it for it in ticked if it not in replaced), *of_preset]))
+    return list(dict.fromkeys([*(name for name in ticked if name not in replaced), *of_preset]))
 
 
 def _preset_roles(wanted: AccessForm) -> list[Role]:
     preset, names = wanted.value("preset"), re.split(r"[,，、\s]+", wanted.value("namespaces"))
-    return [role_of(preset, each) for each in dict.fromkeys(names) if each and preset in PRESETS]
+    return [role_of(preset, name) for name in dict.fromkeys(names) if name and preset in PRESETS]
 
 
 async def with_ids(wanted: AccessForm, id_of: Callable[[str], Awaitable[str]]) -> AccessForm:
@@ -254,8 +261,8 @@ async def with_ids(wanted: AccessForm, id_of: Callable[[str], Awaitable[str]]) -
         text = wanted.value(field)
         if field == "namespaces" or field.startswith("namespace."):
             # A name may contain spaces, which otherwise separate ids too.
-            typed = [each.strip() for each in re.split("[,，、]", text)]
-            form[field] = [",".join([await id_of(each) for each in typed])]
+            typed = [part.strip() for part in re.split("[,，、]", text)]
+            form[field] = [",".join([await id_of(namespace) for namespace in typed])]
         elif field.startswith("service.") and "/" in text:
             group, _, name = text.partition("/")
             form[field] = [f"{typed_group(group)}/{name}"]
@@ -265,7 +272,7 @@ async def with_ids(wanted: AccessForm, id_of: Callable[[str], Awaitable[str]]) -
 def granted_namespaces(wanted: AccessForm) -> list[str]:
     """Return the namespaces for which a form gives rights by their ids."""
     grants = [*_grants(wanted), *(role.grants[0] for role in _preset_roles(wanted))]
-    return sorted(filter(may_be_mistaken, {each.namespace for each in grants}))
+    return sorted(filter(may_be_mistaken, {grant.namespace for grant in grants}))
 
 
 def check_namespaces(wanted: AccessForm, known: Collection[str], renderer: Renderer) -> None:
@@ -292,7 +299,7 @@ async def _make_roles(
             raise InvalidArgumentError(sentence, field="namespace")
     for role in roles:
         if role.name not in state.roles:
-            grants = [(each.namespace, each.service, each.actions) for each in role.grants]
+            grants = [(grant.namespace, grant.service, grant.actions) for grant in role.grants]
             await administration.set_role(role.name, grants)
 
 

@@ -77,7 +77,7 @@ async def on_instances(site: Site, call: ConsoleCall, ids: Sequence[str]) -> lis
     await _check_not_last(site, call, ids)
     async with asyncio.TaskGroup() as tasks:
         acting = [tasks.create_task(act(id_)) for id_ in dict.fromkeys(ids)]
-    return await _with_delivery(site, call, [each.result() for each in acting])
+    return await _with_delivery(site, call, [task.result() for task in acting])
 
 
 async def _check_not_last(
@@ -92,7 +92,7 @@ async def _check_not_last(
         return  # The action's guard refuses the user, who must not learn about other instances.
     registry = await site.backend.cluster_client.registry(key.namespace)
     instances = await registry.get(key.service, group=key.group)
-    serving = {each.id for each in instances if each.available and each.weight}
+    serving = {instance.id for instance in instances if instance.available and instance.weight}
     if serving and serving <= {*ids}:
         message = call.renderer.say("none_left", service=key.service)
         refuse_unless_accepted(LAST_INSTANCE, message, codes_in(call.query.get("accept", "")))
@@ -158,7 +158,7 @@ async def _with_delivery(
     registry = await site.backend.cluster_client.registry(key.namespace)
     wait_s = limits.CONSOLE_DELIVERY_MS / 1000.0
     delivery = await registry.await_applied(key.service, last, group=key.group, timeout=wait_s)
-    return [each._replace(warning=_doubts(call, delivery)) for each in reports]
+    return [report._replace(warning=_doubts(call, delivery)) for report in reports]
 
 
 def _doubts(call: ConsoleCall, delivery: Delivery) -> str:

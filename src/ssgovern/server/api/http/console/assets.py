@@ -41,9 +41,12 @@ class Assets:
 
     def __init__(self) -> None:
         self._by_name: dict[str, Asset] = {}
-        packages = (__package__, *(each.package for each in extensions() if each.package))
-        folders = (resources.files(each) / "static" for each in packages)
-        for file in (file for each in folders if each.is_dir() for file in each.iterdir()):
+        packages = (
+            __package__,
+            *(extension.package for extension in extensions() if extension.package),
+        )
+        folders = (resources.files(package) / "static" for package in packages)
+        for file in (file for folder in folders if folder.is_dir() for file in folder.iterdir()):
             media_type = _TYPES.get("." + file.name.rpartition(".")[2])
             if media_type is None:
                 continue

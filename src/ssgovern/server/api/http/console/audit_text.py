@@ -43,7 +43,7 @@ for _method, _path, _word in (
     ("delete", f"{_INSTANCES}/{{id}}", "instance_deregister"),
     ("post", f"{_INSTANCES}/{{id}}/drain", "instance_drain"),
     ("post", "/api/v1/cluster/{action}", "cluster_{action}"),
-    *(route for each in extensions() for route in each.audit_routes),
+    *(route for extension in extensions() for route in extension.audit_routes),
 ):
     _ROUTES.add(_method, _path, _word)
 

@@ -88,7 +88,7 @@ def typed_group(text: str) -> str:
 
 
 def is_hex(text: str) -> bool:
-    return all(each in "0123456789abcdef" for each in text)
+    return all(character in "0123456789abcdef" for character in text)
 
 
 def number_of(call: ConsoleCall, name: str) -> int:

@@ -45,14 +45,14 @@ def sessions(renderer: Renderer, page: SessionPage | SsGovernError, names: dict[
         "sessions",
         (
             (
-                dom_id("x", each.session_id),
+                dom_id("x", session.session_id),
                 renderer.piece(
                     "session_row",
-                    each,
-                    [names.get(at.node_id, str(at.node_id)) for at in each.nodes],
+                    session,
+                    [names.get(at.node_id, str(at.node_id)) for at in session.nodes],
                 ),
             )
-            for each in found
+            for session in found
         ),
     )
     return view
@@ -79,11 +79,11 @@ def subscribers(
     """Render a service's subscribers, lagging ones first."""
     if isinstance(found, SsGovernError):
         return renderer.piece("subscribers_fault", renderer.fault(found))
-    rows = [_row(each, found.position, names) for each in found.subscribers]
+    rows = [_row(subscriber, found.position, names) for subscriber in found.subscribers]
     order = ("behind", "silent", "current")
     rows.sort(key=lambda row: (order.index(row.state), row.client, row.address))
     most = limits.CONSOLE_PAGE
-    silent = [names.get(each, str(each)) for each in found.unanswered]
+    silent = [names.get(node_id, str(node_id)) for node_id in found.unanswered]
     return renderer.piece("subscribers", rows[:most], max(0, len(rows) - most), silent)
 
 
@@ -129,20 +129,20 @@ def audit(
         "audit",
         (
             (
-                dom_id("a", str(each.node_id), str(each.number)),
+                dom_id("a", str(entry.node_id), str(entry.number)),
                 renderer.piece(
                     "audit_row",
-                    each,
-                    describe(renderer, each),
-                    _outcome(renderer, each.outcome),
-                    names.get(each.node_id, str(each.node_id)),
+                    entry,
+                    describe(renderer, entry),
+                    _outcome(renderer, entry.outcome),
+                    names.get(entry.node_id, str(entry.node_id)),
                     changes_in_words(
-                        each, renderer.language, renderer.field, partial(shown_value, renderer)
+                        entry, renderer.language, renderer.field, partial(shown_value, renderer)
                     ),
-                    _diff(shown_changes(each)),
+                    _diff(shown_changes(entry)),
                 ),
             )
-            for each in page.entries
+            for entry in page.entries
         ),
     )
     return view
@@ -151,10 +151,10 @@ def audit(
 def _diff(changes: Iterable[native_pb2.AuditField]) -> list[tuple[str, str, str]]:
     """Return the changed lines of a text as (HTML element, line number, text)."""
     found = []
-    for each in changes:
-        if line := LINE.fullmatch(each.name):
-            found += [("del", line[1], each.before)] * bool(each.before)
-            found += [("ins", line[1], each.after)] * bool(each.after)
+    for field in changes:
+        if line := LINE.fullmatch(field.name):
+            found += [("del", line[1], field.before)] * bool(field.before)
+            found += [("ins", line[1], field.after)] * bool(field.after)
     return found
 
 
@@ -180,20 +180,20 @@ def access(
     view.pieces["access-off"] = renderer.piece("access_off", is_off, fault)
     wanted = wanted.strip().casefold()
     most = limits.CONSOLE_ROWS_MAX
-    users = [each for each in state.users if wanted in each.name.casefold()]
+    users = [user for user in state.users if wanted in user.name.casefold()]
     view.pieces["users"] = renderer.piece(
         "users", users[:most], max(0, len(users) - most), me, warnings
     )
     tokens = [
-        each
-        for each in state.tokens
-        if wanted in f"{each.note}\n{each.id}\n{each.owner}".casefold()
+        token
+        for token in state.tokens
+        if wanted in f"{token.note}\n{token.id}\n{token.owner}".casefold()
     ]
     # Valid tokens first, then newest first.
-    tokens.sort(key=lambda each: (_is_over(each, now_ms), -each.created_at_ms, each.id))
-    shown = [(each, *_use_of(renderer, each.id, uses)) for each in tokens[:most]]
+    tokens.sort(key=lambda token: (_is_over(token, now_ms), -token.created_at_ms, token.id))
+    shown = [(token, *_use_of(renderer, token.id, uses)) for token in tokens[:most]]
     view.pieces["tokens"] = renderer.piece("tokens", shown, max(0, len(tokens) - most), now_ms)
-    roles = [each for each in state.roles if wanted in each.name.casefold()]
+    roles = [role for role in state.roles if wanted in role.name.casefold()]
     view.pieces["roles"] = renderer.piece("roles", BUILT_IN.values(), roles)
     return view
 

@@ -174,10 +174,14 @@ class Console:
         convert_form.add(self._site)
         grant_form.add(self._site)
         metadata_form.add(self._site)
-        self._packages = [it.menu for it in extensions() if not it.package.startswith("ssgovern.")]
-        for each in extensions():
-            if each.pages:
-                each.pages()(self._site)
+        self._packages = [
+            extension.menu
+            for extension in extensions()
+            if not extension.package.startswith("ssgovern.")
+        ]
+        for extension in extensions():
+            if extension.pages:
+                extension.pages()(self._site)
 
     async def close(self) -> None:
         """End the work that goes on between requests. Call this after the last request."""
@@ -288,7 +292,7 @@ class Console:
         handler = found.by_method["GET" if call.method == "HEAD" else call.method]
         # An installed package's action checks its own right, and has its phrase in `audit_routes`.
         package = next(
-            (each for each in self._packages if call.path.startswith(f"/do/{each}/")), ""
+            (name for name in self._packages if call.path.startswith(f"/do/{name}/")), ""
         )
         if package:
             call.scope[reading.OPERATION] = f"{package}.console", call.path
@@ -423,11 +427,11 @@ class Console:
                 for id_, make in self._site.overview_parts.items()
             }
         health = await self._health(call)
-        parts = {id_: each.result() for id_, each in making.items()}
-        bad = [reason for each in parts.values() for reason in each.bad]
-        notes = [reason for each in parts.values() for reason in each.notes]
+        parts = {id_: task.result() for id_, task in making.items()}
+        bad = [reason for part in parts.values() for reason in part.bad]
+        notes = [reason for part in parts.values() for reason in part.notes]
         view = views.overview(renderer, self._summary.within(reach), health, bad, notes)
-        view.pieces |= {id_: wrapped(id_, each.html) for id_, each in parts.items()}
+        view.pieces |= {id_: wrapped(id_, part.html) for id_, part in parts.items()}
         recent = await call.queries.events(_RECENT, reach=reach)
         view.pieces["recent"] = event_views.timeline(
             renderer, "recent", recent, renderer.say("events_none_text")
@@ -574,8 +578,8 @@ class Console:
             raise NotFoundError(renderer.say("not_found_text"))
         ids = (await form_of(call, limits.CONSOLE_PAGE)).get("id", [])
         outcomes = await actions.on_instances(self._site, call, ids)
-        failed = [each.text for each in outcomes if not each.is_complete]
-        warnings = sorted({each.warning for each in outcomes} - {""})
+        failed = [report.text for report in outcomes if not report.is_complete]
+        warnings = sorted({report.warning for report in outcomes} - {""})
         did = renderer.say(f"did_{action}_n", n=len(outcomes) - len(failed))
         return action_response(
             "; ".join([did, *failed, *warnings]), failed=bool(failed), warns=bool(warnings)
@@ -632,8 +636,8 @@ class Console:
         )
         call.queries.forget_access()
         told, granted = done.message, access_forms.granted_namespaces(wanted)
-        for each in await self._site.namespaces.empty(call, granted):
-            told = call.renderer.say("namespace_empty", told=told, ns=each)
+        for namespace in await self._site.namespaces.empty(call, granted):
+            told = call.renderer.say("namespace_empty", told=told, ns=namespace)
         is_doubtful = told != done.message and not wanted.value("new_namespace")
         return action_response(told, done.secret, failed=is_doubtful)
 

@@ -32,7 +32,7 @@ async def _form(site: Site, call: ConsoleCall) -> Response:
 
 def _imported(site: Site) -> list[str]:
     users = () if site.access is None else site.access.state.users.values()
-    return sorted(each.name for each in users if each.is_imported)
+    return sorted(user.name for user in users if user.is_imported)
 
 
 async def _convert(site: Site, call: ConsoleCall) -> Response:

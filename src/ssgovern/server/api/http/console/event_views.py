@@ -118,8 +118,8 @@ class EventSelection(NamedTuple):
             query.get("bookkeeping") == "1",
             AuditFilter(
                 *(
-                    query.get(f"of_{each}", "").strip()[: limits.NAME_CHARS_MAX]
-                    for each in AuditFilter._fields
+                    query.get(f"of_{field}", "").strip()[: limits.NAME_CHARS_MAX]
+                    for field in AuditFilter._fields
                 )
             ),
         )
@@ -192,7 +192,7 @@ def events(
     has_more = len(found) >= wanted.limit and not wanted.more
     address = f"/events?{wanted.query(more=1)}" if has_more else ""
     view.pieces["events-more"] = renderer.piece("events_more", address, SHOWN_MAX)
-    add_list(view, "events", ((each.id, renderer.piece("event_row", each)) for each in items))
+    add_list(view, "events", ((item.id, renderer.piece("event_row", item)) for item in items))
     return view
 
 
@@ -223,7 +223,7 @@ def item_of(
     service = key if with_service else None
     shows_reason = event.is_cluster and renderer.language == "en" and event.fact.kind != "other"
     # `foreign` is the private record of another registry's port.
-    changes = (each for each in event.changes if each.name != "foreign")
+    changes = (change for change in event.changes if change.name != "foreign")
     return TimelineItem(
         id=dom_id(
             "e",
@@ -311,9 +311,9 @@ class _Change(Protocol):
 def changes_of(renderer: Renderer, changes: Iterable[_Change]) -> str:
     """Return each field with its value before and after."""
     return "; ".join(
-        f"{renderer.field(each.name)}: {shown_value(renderer, each.name, each.before)}"
-        f" → {shown_value(renderer, each.name, each.after)}"
-        for each in changes
+        f"{renderer.field(change.name)}: {shown_value(renderer, change.name, change.before)}"
+        f" → {shown_value(renderer, change.name, change.after)}"
+        for change in changes
     )
 
 

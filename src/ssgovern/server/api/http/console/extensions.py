@@ -109,13 +109,14 @@ class ConsoleExtension(NamedTuple):
 def extensions() -> tuple[ConsoleExtension, ...]:
     """Return the console extensions of all capabilities."""
     return tuple(
-        extension for _, extension in with_component(NodeComponents, lambda each: each.console)
+        extension
+        for _, extension in with_component(NodeComponents, lambda components: components.console)
     )
 
 
 def form_bytes_max(raw_path: str) -> int:
     """Return the size limit for a form posted to this path."""
-    for each in extensions():
-        if raw_path.startswith((f"/review/{each.menu}/", f"/do/{each.menu}/")):
-            return each.form_bytes_max
+    for extension in extensions():
+        if raw_path.startswith((f"/review/{extension.menu}/", f"/do/{extension.menu}/")):
+            return extension.form_bytes_max
     return limits.HTTP_BODY_BYTES_MAX

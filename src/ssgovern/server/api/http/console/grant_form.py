@@ -32,7 +32,7 @@ def add(site: Site) -> None:
 def _roles(site: Site, call: ConsoleCall, form: Mapping[str, str]) -> tuple[Role, Role | None]:
     """Return the role that a form describes, and the stored role of that name."""
     lists = {name: service_roles.words_in([form.get(name, "")]) for name in _LISTS}
-    lists["uses"] = [each for each in service_roles.USES if form.get(each)]
+    lists["uses"] = [use for use in service_roles.USES if form.get(use)]
     group = form.get("dubbo_group", "").strip()
     role = service_roles.least_role(
         service_roles.ServiceNeeds(key_of(call), dubbo_group=group, **lists)

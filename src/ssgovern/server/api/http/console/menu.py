@@ -35,26 +35,28 @@ def pages_of(who: Principal | None) -> list[MenuEntry]:
     for name, action in _FOR_ALL_SERVICES.items():
         if who is None or action in who.everywhere:
             pages.append(MenuEntry(name, f"/{name}"))
-    for each in extensions():
-        entries = [entry for entry in each.menu_entries if _has(who, entry.right, "", "")]
-        if each.menu and (not each.menu_rights or any(_has(who, *e) for e in each.menu_rights)):
-            entries.insert(0, MenuEntry(each.menu, f"/{each.menu}"))
+    for extension in extensions():
+        entries = [entry for entry in extension.menu_entries if _has(who, entry.right, "", "")]
+        if extension.menu and (
+            not extension.menu_rights or any(_has(who, *e) for e in extension.menu_rights)
+        ):
+            entries.insert(0, MenuEntry(extension.menu, f"/{extension.menu}"))
         for entry in entries:
-            group = entry.group or each.menu_group
+            group = entry.group or extension.menu_group
             pages.append(entry._replace(group=group if group in MENU_GROUPS else "more"))
     return pages
 
 
 def menu_of(who: Principal | None, page: str = "") -> Menu:
     """Return a user's menu, sorted by group, as a page shows it."""
-    pages = {each.name: each for each in pages_of(who)}
+    pages = {entry.name: entry for entry in pages_of(who)}
     current, current_tabs = page, []
     for section, (group, names) in MENU_SECTIONS.items():
         if tabs := [pages.pop(name) for name in names if name in pages]:
             pages[section] = MenuEntry(section, tabs[0].url, group=group)
         if page in names:
             current, current_tabs = section, tabs
-    entries = sorted(pages.values(), key=lambda each: ("", *MENU_GROUPS).index(each.group))
+    entries = sorted(pages.values(), key=lambda entry: ("", *MENU_GROUPS).index(entry.group))
     return Menu(entries, current, current_tabs)
 
 
@@ -63,5 +65,5 @@ def _has(who: Principal | None, action: str, group: str, service: str) -> bool:
         return True
     if (reach := who.somewhere.get(action)) is None or not service:
         return reach is not None
-    anywhere = Reach(each._replace(namespace="") for each in reach.patterns)
+    anywhere = Reach(key._replace(namespace="") for key in reach.patterns)
     return anywhere.matches(ServiceKey("", group, service))

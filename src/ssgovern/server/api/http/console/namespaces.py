@@ -86,20 +86,21 @@ class Namespaces:
 
         queries = call.queries.within(limits.CONSOLE_TIMEOUT_MS / 1000.0)
         return [
-            each
-            for each in namespaces
-            if await queries.fetch(("holds", each), partial(holds, each), fresh_s=0) is False
+            namespace
+            for namespace in namespaces
+            if await queries.fetch(("holds", namespace), partial(holds, namespace), fresh_s=0)
+            is False
         ]
 
     async def listed(self, call: ConsoleCall, menu: str = "") -> dict[str, int]:
         """Return the namespaces that hold something for the caller, or are named or granted."""
         who = call.who
         somewhere = {} if who is None else who.somewhere
-        names = {each.namespace for reach in somewhere.values() for each in reach.patterns}
+        names = {key.namespace for reach in somewhere.values() for key in reach.patterns}
         if who is None or "read" in who.everywhere or "read" in somewhere:
             names.update(self._summary.within(somewhere.get("read")).namespaces)
         found = {name: await source(call) for name, source in self.sources.items()}
-        names.update(*found.values(), (each.id for each in CURRENT_NAMES.get()))
+        names.update(*found.values(), (namespace.id for namespace in CURRENT_NAMES.get()))
         if has_right_in(who, DEFAULT_NAMESPACE):
             names.add(DEFAULT_NAMESPACE)
         counts = found.get(menu, {})

@@ -21,5 +21,5 @@ PRESETS = {
 
 def role_of(preset: str, namespace: str) -> Role:
     """Return the role that gives a preset's rights in a namespace, or in a pattern of them."""
-    actions = tuple(each for each in ACTIONS if each in PRESETS[preset])
+    actions = tuple(action for action in ACTIONS if action in PRESETS[preset])
     return Role(role_name(namespace, preset), (Grant(namespace, ANY, actions),))

@@ -119,8 +119,8 @@ class QueryCache:
                 by_node, lambda node: self._find(node, by_node[node], request)
             )
             matches, failed = split_errors(outcomes)
-            found = [each for of_node in matches.values() for each in of_node]
-            found.sort(key=lambda each: (each[1].id != text, each[0], each[1].id))
+            found = [match for of_node in matches.values() for match in of_node]
+            found.sort(key=lambda match: (match[1].id != text, match[0], match[1].id))
             most = limits.CONSOLE_PAGE
             return Instances(found[:most], len(found) > most, sorted(failed))
 
@@ -141,7 +141,9 @@ class QueryCache:
                 native_pb2.FindInstancesResponse,
                 timeout_ms=limits.CONSOLE_TIMEOUT_MS,
             )
-            found += [(key_from_wire(each.service), each.instance) for each in page.instances]
+            found += [
+                (key_from_wire(instance.service), instance.instance) for instance in page.instances
+            ]
             if len(found) >= wanted.page_size or not page.HasField("looked_at"):
                 return found
             request.after.CopyFrom(page.looked_at)
@@ -212,7 +214,9 @@ class QueryCache:
                 native_pb2.AccessResponse,
                 timeout_ms=limits.CONSOLE_TIMEOUT_MS,
             )
-            received = [each for each in answers.values() if not isinstance(each, SsGovernError)]
+            received = [
+                answer for answer in answers.values() if not isinstance(answer, SsGovernError)
+            ]
             return merged_uses(received, is_whole=len(received) == len(answers))
 
         found = await self.fetch(("uses",), ask)

@@ -64,7 +64,7 @@ class Rates:
 
     def take(self, now_ms: int, statuses: Mapping[NodeId, native_pb2.StatusResponse]) -> None:
         """Add freshly received node statuses."""
-        for node in [each for each in self._known_ms if each not in statuses]:
+        for node in [node_id for node_id in self._known_ms if node_id not in statuses]:
             del self._known_ms[node]
         for node, status in statuses.items():
             self._take_node(now_ms, node, status.details)

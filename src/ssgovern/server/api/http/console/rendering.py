@@ -118,7 +118,7 @@ _MACRO = re.compile(r"{%[-+]?\s*macro\s+(\w+)")
 def renderers() -> dict[Language, Renderer]:
     """Return the renderer of each language, created once per process."""
     assets = Assets()
-    return {each: Renderer(each, assets) for each in LANGUAGES}
+    return {language: Renderer(language, assets) for language in LANGUAGES}
 
 
 async def compile_templates(worker_queue: WorkerQueue, lock: asyncio.Lock) -> None:
@@ -193,7 +193,10 @@ class Renderer:
     def __init__(self, language: Language, assets: Assets) -> None:
         self.language = language
         self.assets = assets
-        packages = (__package__, *(each.package for each in extensions() if each.package))
+        packages = (
+            __package__,
+            *(extension.package for extension in extensions() if extension.package),
+        )
         # The templates of other packages may rely on their line breaks.
         loader = ChoiceLoader(
             [(_JoiningLoader if p.startswith("ssgovern.") else PackageLoader)(p) for p in packages]
@@ -234,9 +237,9 @@ class Renderer:
             "about_namespace": lambda id_: CURRENT_NAMES.get().of(id_),
             "weight_max": int(limits.WEIGHT_MAX),
         }
-        for each in extensions():
-            if each.template_globals:
-                self._environment.globals |= each.template_globals()(self)
+        for extension in extensions():
+            if extension.template_globals:
+                self._environment.globals |= extension.template_globals()(self)
         self._files_of: dict[str, list[str]] = {}
         self.templates = self._environment.list_templates(["html"])
         for name in self.templates:
@@ -250,9 +253,9 @@ class Renderer:
 
     def say(self, key: str, **values: object) -> str:
         """Return a text in this language. The values `ns` and `namespace` are shown by name."""
-        for each in ("ns", "namespace"):
-            if isinstance(id_ := values.get(each), str):
-                values[each] = namespace_label(id_)
+        for parameter in ("ns", "namespace"):
+            if isinstance(id_ := values.get(parameter), str):
+                values[parameter] = namespace_label(id_)
         return say(self.language, key, **values)
 
     def field(self, name: str) -> str:

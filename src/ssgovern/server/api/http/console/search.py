@@ -57,7 +57,7 @@ async def _search(site: Site, call: ConsoleCall) -> Response:
         (heading, nsmallest(_SHOWN, hits, key=rank), len(hits) > _SHOWN)
         for heading, hits in found.items()
     ]
-    groups.sort(key=lambda each: rank(each[1][0]))
+    groups.sort(key=lambda group: rank(group[1][0]))
     return html(call.renderer.piece("search_hits", groups, faults))
 
 
@@ -81,7 +81,7 @@ def _rank(wanted: str, hit: SearchHit) -> tuple[bool, bool, bool]:
 async def _services(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
     reach = None if site.access is None else site.access.reach(call.who, "read")
     wanted = text.casefold()
-    keys = (each.key for each in site.summary.within(reach).lines)
+    keys = (counts.key for counts in site.summary.within(reach).lines)
     found = (key for key in keys if wanted in key.service.casefold())
     shortest = nsmallest(limits.CONSOLE_PAGE, found, key=lambda key: len(key.service))
     return [SearchHit(key.service, service_url(key), place_of(key)) for key in shortest]
@@ -89,7 +89,7 @@ async def _services(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]
 
 async def _pages(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
     """Find pages by their names in any language, and by the words in the text `keywords_NAME`."""
-    pages = [(each.name, each.url) for each in pages_of(call.who)]
+    pages = [(entry.name, entry.url) for entry in pages_of(call.who)]
     pages += [(name, url) for name, url, action in site.inner_pages if is_granted(call, action)]
     wanted = text.casefold()
     return [

@@ -40,9 +40,9 @@ def frame_of(site: Site, page: Page, call: ConsoleCall) -> ServiceFrame | None:
     if not page.tab or (key := page.service(call)) is None:
         return None
     time = urlencode({e: call.query[e][:_TIME_CHARS_MAX] for e in _TIME if call.query.get(e)})
-    only = next(filter(None, (each.only_tabs(key) for each in extensions())), ())
+    only = next(filter(None, (extension.only_tabs(key) for extension in extensions())), ())
     tabs = []
-    for tab, label in sorted(_tabs(), key=lambda each: each[0].place):
+    for tab, label in sorted(_tabs(), key=lambda entry: entry[0].place):
         is_useful = not only or tab.name in only
         if tab.name == page.tab or (is_useful and is_granted(call, tab.action)):
             url = tab.url(key)
@@ -64,13 +64,18 @@ async def view_of(site: Site, page: Page, call: ConsoleCall) -> View:
         panel = site.service_panels[id_]
         pieces[id_] = wrapped(id_, shown := await panel.render(call, frame.key))
         if shown:
-            pieces |= {each: wrapped(each, "") for each in panel.replaces if each in pieces}
+            pieces |= {
+                piece_id: wrapped(piece_id, "") for piece_id in panel.replaces if piece_id in pieces
+            }
     return replace(view, pieces=pieces)
 
 
 def _tabs() -> Iterator[tuple[ServiceTab, str]]:
     yield ServiceTab("instances", service_url, 0), "instances"
-    for each in extensions():
-        yield from ((tab, f"tab_{tab.name}") for tab in each.service_tabs)
-        if each.service_link:
-            yield ServiceTab(each.menu, each.service_link, _LAST_PLACE), f"{each.menu}_of_service"
+    for extension in extensions():
+        yield from ((tab, f"tab_{tab.name}") for tab in extension.service_tabs)
+        if extension.service_link:
+            yield (
+                ServiceTab(extension.menu, extension.service_link, _LAST_PLACE),
+                f"{extension.menu}_of_service",
+            )

@@ -133,9 +133,9 @@ class ClusterSummary:
             if known is not None and known[0] == state.position:
                 continue
             lines = [
-                _counts(each.key, len(each.instances), each.available, each.revision)
-                for each in state.services.values()
-                if each.instances
+                _counts(service.key, len(service.instances), service.available, service.revision)
+                for service in state.services.values()
+                if service.instances
             ]
             self._shards[shard] = (state.position, lines)
             if known is None or known[1] != lines:
@@ -215,14 +215,14 @@ class ClusterSummary:
                     native_pb2.ListServicesResponse,
                     timeout_ms=limits.CONSOLE_TIMEOUT_MS,
                 )
-                for each in page.services:
-                    key = each.service
+                for service in page.services:
+                    key = service.service
                     found.append(
                         _counts(
                             ServiceKey(key.namespace, key.group, key.service),
-                            each.instances,
-                            each.available,
-                            each.revision,
+                            service.instances,
+                            service.available,
+                            service.revision,
                         )
                     )
                 if not page.next_page_token:
@@ -284,13 +284,14 @@ class ClusterSummary:
     def lines(self) -> list[ServiceCounts]:
         """All services but the platform's own, in the order of their names."""
         if self._lines is None:
-            lines = [line for _, each in self._shards.values() for line in each]
+            lines = [line for _, of_shard in self._shards.values() for line in of_shard]
             lines += [line for line in self._remote if _shard(line) not in self._shards]
             self._linked = {e.key.namespace for e in lines if e.key.group == LINK_REPORTS_GROUP}
             lines = [
-                each
-                for each in lines
-                if each.key.group != LINK_REPORTS_GROUP and each.key.namespace != SYSTEM_NAMESPACE
+                counts
+                for counts in lines
+                if counts.key.group != LINK_REPORTS_GROUP
+                and counts.key.namespace != SYSTEM_NAMESPACE
             ]
             lines.sort(key=_KEY)
             self._lines = lines
@@ -338,10 +339,10 @@ class ClusterSummary:
             services=len(lines),
             instances=sum(line.instances for line in lines),
             available=sum(line.available for line in lines),
-            sessions=sum(each.sessions for each in statuses),
-            connections=sum(each.connections for each in statuses),
-            subscriptions=sum(each.subscriptions for each in statuses),
-            protected=sum(each.sessions_protected for each in statuses),
+            sessions=sum(status.sessions for status in statuses),
+            connections=sum(status.connections for status in statuses),
+            subscriptions=sum(status.subscriptions for status in statuses),
+            protected=sum(status.sessions_protected for status in statuses),
         )
 
 

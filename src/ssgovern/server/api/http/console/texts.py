@@ -985,5 +985,7 @@ OWN_TEXTS = {
     "field_instances": Text("instances", "实例"),
 }
 
-TEXTS = OWN_TEXTS | {k: Text(*pair) for each in extensions() for k, pair in each.texts.items()}
+TEXTS = OWN_TEXTS | {
+    k: Text(*pair) for extension in extensions() for k, pair in extension.texts.items()
+}
 """The console's own texts and those of all capabilities."""

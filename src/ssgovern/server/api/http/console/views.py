@@ -218,7 +218,7 @@ def _health(
             (bad if health.word == "bad" else notes).append(say(f"why_cluster_{health.word}"))
     if empty := sum(1 for line in summary.lines if not line.available):
         notes.append(say("why_no_instances", n=f"{empty:,}"))
-    levels = {each.level for each in findings} - {"advice"}
+    levels = {finding.level for finding in findings} - {"advice"}
     level = "bad" if bad or "bad" in levels else "attention" if notes or levels else "good"
     text = ""
     if level == "good" and summary.is_whole:
@@ -254,7 +254,7 @@ def services(
 
     def flags_of(key: ServiceKey) -> list[ServiceFlag]:
         named = flagged.get((key.namespace, key.service), ())
-        return [each for each in named if each.group in ("", key.group)]
+        return [service_flag for service_flag in named if service_flag.group in ("", key.group)]
 
     found = summary.of_namespace(filters.ns)
     if filters.q:
@@ -299,7 +299,9 @@ def _found(
     faults = []
     if NOBODY in instances.failed and (count := cluster.shards_unavailable):
         faults.append(renderer.say("why_unavailable", n=count, of=cluster.shards_total))
-    if missing := [names.get(each, str(each)) for each in instances.failed if each != NOBODY]:
+    if missing := [
+        names.get(node_id, str(node_id)) for node_id in instances.failed if node_id != NOBODY
+    ]:
         faults.append(renderer.say("without", nodes=", ".join(missing)))
     return renderer.piece(
         "found",
@@ -341,13 +343,18 @@ class ServiceDetail:
 
 
 _INSTANCE_ORDERS: Orders[model_pb2.Instance] = {
-    "id": lambda it: it.id,
-    "state": lambda it: (is_available(it), it.out_of_service, it.unhealthy, it.status),
-    "zone": lambda it: it.zone,
-    "version": lambda it: it.version,
-    "weight": lambda it: -it.weight,
-    "since": lambda it: -it.registered_at_ms,
-    "revision": lambda it: -it.revision,
+    "id": lambda instance: instance.id,
+    "state": lambda instance: (
+        is_available(instance),
+        instance.out_of_service,
+        instance.unhealthy,
+        instance.status,
+    ),
+    "zone": lambda instance: instance.zone,
+    "version": lambda instance: instance.version,
+    "weight": lambda instance: -instance.weight,
+    "since": lambda instance: -instance.registered_at_ms,
+    "revision": lambda instance: -instance.revision,
 }
 
 
@@ -386,7 +393,7 @@ async def read_service(backend: Backend, key: ServiceKey, filters: TableQuery) -
     total = len(encoded)
     if filters.q:
         is_in = SearchText(filters.q).is_in
-        kept = [index for index, each in enumerate(encoded) if is_in(each)]
+        kept = [index for index, document in enumerate(encoded) if is_in(document)]
     else:
         kept = list(range(total))
     can_sort = len(kept) <= SORTED_MAX
@@ -419,7 +426,9 @@ def service(
         "timeline", "timeline", timeline, renderer.say("timeline_none")
     )
     view.pieces["subscribers"] = renderer.piece("subscribers", [], 0)
-    line = next((each for each in summary.of_namespace(key.namespace) if each.key == key), None)
+    line = next(
+        (counts for counts in summary.of_namespace(key.namespace) if counts.key == key), None
+    )
     if line is not None and not found.available and found.total == line.instances:
         # A read from another node does not return the number of available instances, so take that
         # number from the summary.
@@ -432,7 +441,7 @@ def service(
     replicas = (
         []
         if row is None
-        else [names.get(each, str(each)) for each in row.holders if each != row.primary]
+        else [names.get(holder, str(holder)) for holder in row.holders if holder != row.primary]
     )
     slot = slot_of(*key)
     view.pieces["facts"] = renderer.piece(
@@ -446,10 +455,12 @@ def service(
         "instances",
         (
             (
-                dom_id("i", each.id),
-                renderer.piece("instance_row", key, each, is_available(each), may_write, steered),
+                dom_id("i", instance.id),
+                renderer.piece(
+                    "instance_row", key, instance, is_available(instance), may_write, steered
+                ),
             )
-            for each in found.shown
+            for instance in found.shown
         ),
     )
     view.pieces["empty"] = (
@@ -476,14 +487,14 @@ def cluster(renderer: Renderer, summary: ClusterSummary, health: Health) -> View
         "cluster_facts",
         known,
         names.get(known.controller_id, "") if known.controller_heard else "",
-        [names.get(each, str(each)) for each in known.candidates],
+        [names.get(candidate, str(candidate)) for candidate in known.candidates],
         len(nodes) <= 1,
     )
     points = summary.rates.points
     view.points = {
-        "changes": [(each.time_ms, _rounded(each.changes_per_s)) for each in points],
-        "p50": [(each.time_ms, _rounded(each.push_ms_p50)) for each in points],
-        "p99": [(each.time_ms, _rounded(each.push_ms_p99)) for each in points],
+        "changes": [(point.time_ms, _rounded(point.changes_per_s)) for point in points],
+        "p50": [(point.time_ms, _rounded(point.push_ms_p50)) for point in points],
+        "p99": [(point.time_ms, _rounded(point.push_ms_p99)) for point in points],
     }
     squares = _squares(summary.rows())
     add_list(
@@ -512,7 +523,9 @@ def shard(renderer: Renderer, summary: ClusterSummary, number: int) -> str:
     assert row is not None, "there is a row for every shard"
     used = [*row.holders, *row.in_sync, row.primary, row.incoming, row.outgoing]
     return renderer.piece(
-        "shard", row, {each: names.get(each, str(each)) if each else "–" for each in used}
+        "shard",
+        row,
+        {node_id: names.get(node_id, str(node_id)) if node_id else "–" for node_id in used},
     )
 
 

@@ -38,7 +38,7 @@ async def sessions(context: ApiContext, request: ApiRequest) -> Answer:
     )
     return Answer(
         bodies.SessionPage(
-            sessions=[_session(each) for each in page.sessions],
+            sessions=[_session(session) for session in page.sessions],
             total=page.total,
             next_page_token=page.next_after or None,
             failed_nodes=_failed(page.failed),
@@ -89,7 +89,7 @@ async def events(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     )
     return Answer(
         bodies.EventPage(
-            events=[_event(each) for each in page.events], failed_nodes=_failed(page.failed)
+            events=[_event(event) for event in page.events], failed_nodes=_failed(page.failed)
         )
     )
 
@@ -165,7 +165,7 @@ async def audit(context: ApiContext, request: ApiRequest) -> Answer:
     )
     return Answer(
         bodies.AuditPage(
-            entries=[_entry(each) for each in page.entries],
+            entries=[_entry(entry) for entry in page.entries],
             next_page_token=page.next_after or None,
             failed_nodes=_failed(page.failed),
             stopped_at_ms=page.stopped_at_ms or None,

@@ -48,7 +48,9 @@ async def status(context: ApiContext, request: ApiRequest) -> Answer:
         moves=found.moves,
         health=health.word,
         sentence=health.sentence,
-        findings=[bodies.HealthFinding.model_validate(each.document()) for each in health.findings],
+        findings=[
+            bodies.HealthFinding.model_validate(finding.document()) for finding in health.findings
+        ],
     )
     return Answer(body)
 

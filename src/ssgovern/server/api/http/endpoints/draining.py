@@ -50,7 +50,7 @@ async def subscribers(context: ApiContext, request: ApiRequest) -> Answer:
             namespace=key.namespace,
             group=key.group,
             service=key.service,
-            subscribers=[_subscriber(each) for each in wanted[: query.limit]],
+            subscribers=[_subscriber(subscriber) for subscriber in wanted[: query.limit]],
             complete=not found.unanswered and len(wanted) <= query.limit,
         )
     )
@@ -104,9 +104,9 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
             epoch=delivery.position.epoch,
             revision=delivery.position.revision,
             subscribers=delivery.subscribers,
-            lacking=[_subscriber(each) for each in delivery.lacking[:named]],
+            lacking=[_subscriber(subscriber) for subscriber in delivery.lacking[:named]],
             lacking_total=delivery.lacking_total,
-            rejected=[_subscriber(each) for each in delivery.rejected[:named]],
+            rejected=[_subscriber(subscriber) for subscriber in delivery.rejected[:named]],
             rejected_total=delivery.rejected_total,
             silent_total=delivery.silent_total,
             unconfirmed_ports=list(delivery.unconfirmed_ports),

@@ -185,7 +185,7 @@ class _PrimaryChanges:
             if failed is not None and len(self._failing) == len(known):
                 raise failed
             # From now on, retry the failing shards only during the periodic read of all shards.
-            self._unread = {each: None for each in self._unread if each not in self._failing}
+            self._unread = {shard: None for shard in self._unread if shard not in self._failing}
         return found
 
     async def _ask_nodes(self, known: Known, found: ChangeBatch) -> SsGovernError | None:
@@ -206,7 +206,7 @@ class _PrimaryChanges:
                 shards = by_node[node]
                 if not isinstance(answer, SsGovernError):
                     _add(found, answer)
-                    self._failing = {each: None for each in self._failing if each not in shards}
+                    self._failing = {shard: None for shard in self._failing if shard not in shards}
                 elif answer.retry is Retry.NEVER:
                     raise answer
                 else:
@@ -257,7 +257,7 @@ class _PrimaryChanges:
 
 
 def _size_of(found: ChangeBatch) -> int:
-    return sum(len(each.upserted) for each in found.services)
+    return sum(len(delta.upserted) for delta in found.services)
 
 
 def _add(found: ChangeBatch, answer: raw_pb2.RawChangesResponse) -> None:
@@ -345,7 +345,7 @@ async def follow(
     if capability:
         plain = topic_of(capability, plain)
         if reach is not None:
-            reach = Reach(topic_of(capability, each) for each in reach.patterns)
+            reach = Reach(topic_of(capability, key) for key in reach.patterns)
     pattern = Pattern(*plain)
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
         context.prefix_watches.check_room(request.caller)
@@ -393,7 +393,7 @@ class _Services:
     def answer(self, found: ChangeBatch, position: str, *, more: bool) -> bodies.Changes:
         return bodies.Changes(
             reset=[int(shard) for shard in found.whole],
-            services=[_change(each) for each in found.services],
+            services=[_change(delta) for delta in found.services],
             position=position,
             more=more,
         )
@@ -414,7 +414,9 @@ def _change(each: TopicDelta) -> bodies.ServiceChange:
         epoch=each.position.epoch,
         revision=each.position.revision,
         since=each.since,
-        upserted=[instance_body(model_pb2.Instance.FromString(one)) for one in each.upserted],
+        upserted=[
+            instance_body(model_pb2.Instance.FromString(document)) for document in each.upserted
+        ],
         removed=each.removed,
     )
 
@@ -467,6 +469,6 @@ def _batch(found: ChangeBatch, reader: _PatternReader, renderer: ChangeRenderer)
     if found.whole:
         id_ = "" if found.services else reader.position
         yield event_bytes("reset", {"shards": found.whole}, id_)
-    for number, each in enumerate(found.services, start=1):
+    for number, delta in enumerate(found.services, start=1):
         id_ = reader.position if number == len(found.services) else ""
-        yield from renderer.events(each, id_)
+        yield from renderer.events(delta, id_)

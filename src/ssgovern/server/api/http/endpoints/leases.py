@@ -111,8 +111,11 @@ async def renew_many(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
     assert isinstance(body, parameters.RenewalsAsk), "the operation declares this type"
     wanted = [
-        (valid_key(each.namespace, each.group, each.service), LeaseGrant(secret_of(each.lease)))
-        for each in body.leases
+        (
+            valid_key(renewal.namespace, renewal.group, renewal.service),
+            LeaseGrant(secret_of(renewal.lease)),
+        )
+        for renewal in body.leases
     ]
     outcomes = await registrar_for(context, request).renew_all(wanted)
     return Answer(bodies.Renewals(results=[_result(outcome or _unknown()) for outcome in outcomes]))

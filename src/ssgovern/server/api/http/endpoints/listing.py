@@ -102,9 +102,9 @@ async def all_services(
         source = _LocalPages(context, api_request) if is_local else _PrimaryPages(context)
         page = await source.page(request)
         found += (
-            ServiceKey(request.namespace, each.service.group, each.service.service)
-            for each in page.services
-            if not pattern or glob_matches(pattern, each.service.service)
+            ServiceKey(request.namespace, service.service.group, service.service.service)
+            for service in page.services
+            if not pattern or glob_matches(pattern, service.service.service)
         )
         if not page.next_page_token:
             return found
@@ -119,13 +119,13 @@ async def _filtered(
     found: list[native_pb2.ServiceSummary] = []
     for _ in range(limits.HTTP_SCAN_PAGES_MAX):
         page = await source.page(request)
-        for number, each in enumerate(page.services, start=1):
-            if not _is_wanted(each, query):
+        for number, service in enumerate(page.services, start=1):
+            if not _is_wanted(service, query):
                 continue
-            found.append(each)
+            found.append(service)
             if len(found) == query.page_size:
                 is_last = number == len(page.services)
-                return found, page.next_page_token if is_last else _token_after(each)
+                return found, page.next_page_token if is_last else _token_after(service)
         if not page.next_page_token:
             return found, ""
         request.page_token = page.next_page_token
@@ -158,13 +158,13 @@ def _services_page(
         namespace=request.namespace,
         services=[
             bodies.ServiceSummary(
-                group=each.service.group,
-                service=each.service.service,
-                instances=each.instances,
-                available=each.available,
-                revision=each.revision,
+                group=service.service.group,
+                service=service.service.service,
+                instances=service.instances,
+                available=service.available,
+                revision=service.revision,
             )
-            for each in found
+            for service in found
         ],
         next_page_token=token or None,
         complete=complete,
@@ -255,9 +255,9 @@ def _merged(
 ) -> native_pb2.ListServicesResponse:
     """Merge the primaries' pages into one of at most `size` services."""
     found, end = merge_pages(
-        (each for page in pages for each in page.services),
+        (service for page in pages for service in page.services),
         (_place_of(page.next_page_token) for page in pages if page.next_page_token),
-        lambda each: (each.service.group, each.service.service),
+        lambda service: (service.service.group, service.service.service),
         size,
     )
     token = "" if end is None else _TOKEN_SEPARATOR.join(end)

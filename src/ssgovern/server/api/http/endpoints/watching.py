@@ -342,7 +342,7 @@ async def _there(context: ApiContext, key: ServiceKey, known: LogPosition) -> As
 
 
 def _encoded(instances: Iterable[Instance]) -> list[bytes]:
-    return [instance_to_wire(each).SerializeToString() for each in instances]
+    return [instance_to_wire(instance).SerializeToString() for instance in instances]
 
 
 def service_events(
@@ -376,7 +376,7 @@ def service_events(
     for part in range(parts):
         of_part = upserted[part * most : (part + 1) * most]
         found: list[bodies.Instance] = [
-            instance_body(model_pb2.Instance.FromString(each)) for each in of_part
+            instance_body(model_pb2.Instance.FromString(encoded)) for encoded in of_part
         ]
         is_last = part == parts - 1
         event = {**base, "part": part + 1, "parts": parts}

@@ -123,8 +123,8 @@ class HttpApp:
         self._routes.add("GET", "/metrics", self._metrics)
         self._routes.add("GET", DOCUMENT_PATH, self._openapi)
         self._routes.add("GET", REFERENCE_PATH, self._docs)
-        for each in OPERATIONS:
-            self._routes.add(each.method, each.path, each)
+        for operation in OPERATIONS:
+            self._routes.add(operation.method, operation.path, operation)
 
     def body_bytes_max(self, method: str, raw_path: str) -> int:
         """Return the body size limit of a route."""
@@ -384,7 +384,7 @@ class HttpApp:
             why = "its copies are not in sync yet, or DNS may still give clients its old address"
         if not why and "ssg-all-live" in headers:
             nodes = self._backend.cluster_status(shards=False).nodes
-            why = "" if all(each.live for each in nodes) else "another node is down"
+            why = "" if all(node.live for node in nodes) else "another node is down"
         return _health(why)
 
     async def _metrics(self, headers: Headers) -> tuple[int, Headers, bytes]:

@@ -270,15 +270,17 @@ class Gate:
             operation, subject = scope.get(OPERATION, unnamed)
             ended.append(("", Permit(Actor(None, principal), operation, subject, error=error)))
         way = "http" if path.startswith(("/api/", "/metrics")) else "console"
-        for own_path, each in ended:
+        for own_path, permit in ended:
             # What a handler has noted belongs to its last operation.
-            noted = scope.get(CHANGED) if each is ended[-1][1] else None
-            if noted is None and each.changes is None:
+            noted = scope.get(CHANGED) if permit is ended[-1][1] else None
+            if noted is None and permit.changes is None:
                 noted = scope.get(WANTED)
-            assert not callable(each.changes), "only the native protocol defers them"
-            each.changes = [*(noted or ()), *(each.changes or ())]
-            each.detail = str(STATUSES[each.error.code] if each.error and not error else status)
-            each.write(self._audit, _origin(scope), way, method.lower(), own_path or path)
+            assert not callable(permit.changes), "only the native protocol defers them"
+            permit.changes = [*(noted or ()), *(permit.changes or ())]
+            permit.detail = str(
+                STATUSES[permit.error.code] if permit.error and not error else status
+            )
+            permit.write(self._audit, _origin(scope), way, method.lower(), own_path or path)
 
     def sends_to_login(self, method: str, path: str, headers: Mapping[str, str]) -> bool:
         """Return whether a page request must be redirected to the log-in form."""

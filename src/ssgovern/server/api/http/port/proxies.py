@@ -23,7 +23,7 @@ class ProxySettings:
         """Take the configured `http.public_url` and comma-separated proxy addresses or networks."""
         self._origin = public_url
         self._trusted: list[IPv4Network | IPv6Network] = [
-            network_in(each) for each in trusted_proxies.split(",") if each
+            network_in(part) for part in trusted_proxies.split(",") if part
         ]
 
     @property
@@ -66,8 +66,8 @@ class ProxySettings:
         """Return the client's address: the last hop that is not a trusted proxy."""
         if not self.is_proxy(peer[0]):
             return peer
-        for each in reversed(forwarded_for.split(",")):
-            address = address_in(each.strip())
+        for part in reversed(forwarded_for.split(",")):
+            address = address_in(part.strip())
             if address is None:
                 break
             peer = str(address), 0

@@ -233,7 +233,11 @@ class HttpServer:
         for connection in [*self.room.receiving, *self.room.busy, *self.room.leaving]:
             connection.check_deadline(now_s)
         # Idle connections are ordered by deadline, so stop at the first that is not due.
-        due = list(itertools.takewhile(lambda each: each.is_due(now_s), self.room.idle))
+        due = list(
+            itertools.takewhile(
+                lambda http_connection: http_connection.is_due(now_s), self.room.idle
+            )
+        )
         for connection in due:
             self._evict(connection)
         pause_s = min(_SWEEP_S + len(self.room.busy) / _SWEPT_PER_S, _SWEEP_S_MAX)
@@ -425,7 +429,7 @@ class HttpConnection(HttpToolsProtocol):
         """
         version = self.parser.get_http_version().encode()
         lines = [b"%s %s HTTP/%s" % (self.parser.get_method(), self.url, version)]
-        lines += [b"%s: %s" % each for each in self.headers if each[0] != b"upgrade"]
+        lines += [b"%s: %s" % header for header in self.headers if header[0] != b"upgrade"]
         self.parser = HttpRequestParser(self)
         self.parser.set_dangerous_leniencies(lenient_data_after_close=True)
         self._is_offer = False

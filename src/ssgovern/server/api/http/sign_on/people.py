@@ -52,13 +52,16 @@ def groups_in(claims: Claims, claim: str) -> list[str] | None:
         return [found]
     if isinstance(found, Mapping):
         return [name for name, value in found.items() if value]
-    return [each for each in found if isinstance(each, str)] if isinstance(found, list) else None
+    return [value for value in found if isinstance(value, str)] if isinstance(found, list) else None
 
 
 def name_in(claims: Claims, claim: str) -> str:
     """Return the name for a new user; empty if the claims have none."""
-    values = [claims.get(each) for each in ([claim] if claim else ["preferred_username", "email"])]
-    name = next((each for each in values if isinstance(each, str) and each), "")
+    values = [
+        claims.get(claim_name)
+        for claim_name in ([claim] if claim else ["preferred_username", "email"])
+    ]
+    name = next((value for value in values if isinstance(value, str) and value), "")
     allowed = "".join(char if char.isalnum() or char in "-_.@" else "_" for char in name)
     return allowed.encode()[: limits.ACCESS_NAME_BYTES_MAX].decode(errors="ignore")
 
@@ -74,7 +77,7 @@ def user_for(
     subject = f"{claims['iss']} {claims['sub']}".encode(errors="replace")
     mark = SIGNED_ON + hashlib.sha256(subject).hexdigest()
     # The first name stays, or a disabled person could return by changing it at the provider.
-    known = next((each for each in state.users.values() if each.password_hash == mark), None)
+    known = next((user for user in state.users.values() if user.password_hash == mark), None)
     if known is not None and known.disabled:
         raise PermissionDeniedError(f"user {known.name} is disabled")
     if known is None and not name:

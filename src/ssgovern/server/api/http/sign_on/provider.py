@@ -169,9 +169,9 @@ def _refuse_shared_secret(id_token: str) -> None:
 def _usable(keys: Any) -> KeySet:
     """Skip the keys of unknown kinds, which a provider may publish for its other clients."""
     usable = []
-    for each in keys["keys"]:
+    for key in keys["keys"]:
         with suppress(JoseError, KeyError, ValueError):
-            usable.append(import_key(each))
+            usable.append(import_key(key))
     return KeySet(usable)
 
 
