@@ -96,14 +96,14 @@ def can_touch(changed: str, test_file: str) -> bool:
         return changed == test_file or f"from {other[1]} import" in source
     for folder, areas in _CONFINED.items():
         if changed.startswith(folder) and not _WHOLE_SYSTEMS.search(test_file):
-            return any(_is_in(each, test_file) for each in areas.split())
+            return any(_is_in(part, test_file) for part in areas.split())
     return True
 
 
 def files_of(area: str) -> list[str]:
     """Return the area's test files, relative to the repository's root."""
-    paths = (each.relative_to(ROOT).as_posix() for each in ROOT.glob("tests/**/test_*.py"))
-    return sorted(each for each in paths if _is_in(area, each))
+    paths = (path.relative_to(ROOT).as_posix() for path in ROOT.glob("tests/**/test_*.py"))
+    return sorted(path for path in paths if _is_in(area, path))
 
 
 def main() -> None:
@@ -112,8 +112,8 @@ def main() -> None:
     parser.add_argument("--compat", action="store_true", help="list the files of `make compat`")
     asked = parser.parse_args()
     # Only `make test-image` builds what those tests need.
-    runnable = (each for each in files_of(asked.area) if "/image/" not in each)
-    files = [each for each in runnable if ("/compat/" in each) == asked.compat]
+    runnable = (file for file in files_of(asked.area) if "/image/" not in file)
+    files = [file for file in runnable if ("/compat/" in file) == asked.compat]
     if not files:
         sys.exit(f"the area {asked.area} has no such tests")
     print("\n".join(files))

@@ -32,9 +32,9 @@ def licence(name: str) -> str:
     except metadata.PackageNotFoundError:
         return "not installed here"
     classifiers = [
-        each.rpartition(" :: ")[2]
-        for each in declared.get_all("Classifier", [])
-        if each.startswith("License :: ") and each.count(" :: ") > 1
+        value.rpartition(" :: ")[2]
+        for value in declared.get_all("Classifier", [])
+        if value.startswith("License :: ") and value.count(" :: ") > 1
     ]
     text = (
         declared["License-Expression"] or ", ".join(classifiers) or declared["License"] or ""
@@ -59,14 +59,17 @@ def compare(name: str, version: str, files: list[File]) -> tuple[str | None, str
     """Return why a version was withdrawn, and which newer one there is."""
     from pip._vendor.packaging.version import Version
 
-    own = [each for each in files if each.version == version]
+    own = [file for file in files if file.version == version]
     withdrawn = None
     if not own:
         withdrawn = f"{name} {version}: the index does not have it"
     elif own[0].yanked is not None:
         withdrawn = f"{name} {version}: {own[0].yanked or 'no reason given'}"
-    offered = [Version(each.version) for each in files if each.yanked is None]
-    newest = max((each for each in offered if not each.is_prerelease), default=Version(version))
+    offered = [Version(file.version) for file in files if file.yanked is None]
+    newest = max(
+        (offered_version for offered_version in offered if not offered_version.is_prerelease),
+        default=Version(version),
+    )
     return withdrawn, f"{name} {version} < {newest}" if newest > Version(version) else None
 
 
@@ -101,7 +104,10 @@ def main() -> None:
     if not unanswered:
         show("Withdrawn (yanked)", withdrawn)
         show("Newer versions exist", newer)
-    show("Licences", [f"{each}: {', '.join(names)}" for each, names in sorted(licences.items())])
+    show(
+        "Licences",
+        [f"{licence_name}: {', '.join(names)}" for licence_name, names in sorted(licences.items())],
+    )
     show("Vendored", about)
     show("Vendored and changed", changed)
     print("Not checked:")

@@ -46,7 +46,7 @@ def broken(document: Path) -> list[str]:
 def unlisted_decisions() -> list[str]:
     """Return a fault for each ADR that its index lacks."""
     index = (ROOT / "docs/design/README.md").read_text(encoding="utf-8")
-    names = sorted(each.name for each in ROOT.glob("docs/design/[0-9]*.md"))
+    names = sorted(path.name for path in ROOT.glob("docs/design/[0-9]*.md"))
     return [f"docs/design/README.md does not list {name}" for name in names if name not in index]
 
 

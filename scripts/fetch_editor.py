@@ -32,7 +32,7 @@ _NPM_OPTIONS = (
     "--loglevel=error",
 )
 _MODES = ("json", "properties", "toml", "xml", "yaml")
-_SCRIPTS = ("ace", "ext-searchbox", *(f"mode-{each}" for each in _MODES))
+_SCRIPTS = ("ace", "ext-searchbox", *(f"mode-{mode}" for mode in _MODES))
 _HEADER = f"/* {PACKAGE} ({', '.join(_SCRIPTS)}). Its licence is in ace.LICENSE.txt. */\n".encode()
 
 
@@ -96,7 +96,7 @@ def _files_of(archive: Path) -> dict[str, bytes]:
             assert file is not None, "the package has the pinned hash"
             return file.read()
 
-        scripts = (read(f"src-min-noconflict/{each}.js") for each in _SCRIPTS)
+        scripts = (read(f"src-min-noconflict/{script}.js") for script in _SCRIPTS)
         return {
             "ace.LICENSE.txt": read("LICENSE"),
             # editor.css draws the few icons that are used.

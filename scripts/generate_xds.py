@@ -47,8 +47,8 @@ ROOTS = (
 def collect(file: Any, found: dict[str, descriptor_pb2.FileDescriptorProto]) -> None:
     """Add a file after the files that it imports."""
     if file.name not in found:
-        for each in file.dependencies:
-            collect(each, found)
+        for dependency in file.dependencies:
+            collect(dependency, found)
         found[file.name] = descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb)
 
 

@@ -55,7 +55,9 @@ def declared_requirements() -> dict[str, list[str]]:
     return {
         "pip": project["dependency-groups"]["pip"],
         "build": project["build-system"]["requires"],
-        "server": [each for each in server if not each.startswith("ss-govern[")],
+        "server": [
+            requirement for requirement in server if not requirement.startswith("ss-govern[")
+        ],
         "dev": project["dependency-groups"]["dev"],
         OLDEST: project["dependency-groups"][OLDEST],
     }
@@ -71,10 +73,10 @@ def faults() -> Iterator[str]:
             for line in lines
             if line.startswith(REQUIREMENT_PREFIX)
         }
-        for each in sorted({*wanted} - locked):
-            yield f"pyproject.toml asks for {each}: requirements/{name}.txt was made without it"
-        for each in sorted(locked - {*wanted}):
-            yield f"requirements/{name}.txt was made for {each}: pyproject.toml does not ask for it"
+        for spec in sorted({*wanted} - locked):
+            yield f"pyproject.toml asks for {spec}: requirements/{name}.txt was made without it"
+        for spec in sorted(locked - {*wanted}):
+            yield f"requirements/{name}.txt was made for {spec}: pyproject.toml does not ask for it"
 
 
 def locked_versions(files: Iterable[str]) -> list[str]:
@@ -96,7 +98,9 @@ def resolve(wanted: list[str], kept: list[str]) -> dict[str, dict[str, Any]]:
         if subprocess.run([*pip, *options, *wanted], check=False).returncode != 0:
             sys.exit("pip found no versions that fit together (see above)")
         packages = json.loads(report.read_text("utf-8"))["install"]
-    return {canonicalize_name(each["metadata"]["name"]): each["metadata"] for each in packages}
+    return {
+        canonicalize_name(package["metadata"]["name"]): package["metadata"] for package in packages
+    }
 
 
 def check_portable(packages: dict[str, dict[str, Any]]) -> None:
@@ -139,7 +143,7 @@ def closure(wanted: list[str], packages: dict[str, dict[str, Any]]) -> set[str]:
     from pip._vendor.packaging.utils import canonicalize_name
 
     found: set[tuple[str, str]] = set()
-    waiting = [Requirement(each) for each in wanted]
+    waiting = [Requirement(requirement) for requirement in wanted]
     while waiting:
         needed = waiting.pop()
         name = canonicalize_name(needed.name)
@@ -149,9 +153,9 @@ def closure(wanted: list[str], packages: dict[str, dict[str, Any]]) -> set[str]:
             found.add((name, extra))
             lines = map(Requirement, packages[name].get("requires_dist", []))
             waiting += [
-                each
-                for each in lines
-                if each.marker is None or each.marker.evaluate({"extra": extra})
+                requirement
+                for requirement in lines
+                if requirement.marker is None or requirement.marker.evaluate({"extra": extra})
             ]
     return {name for name, _ in found}
 
@@ -200,23 +204,27 @@ def entries_of(packages: dict[str, dict[str, Any]], markers: dict[str, str]) -> 
     entries = {}
     for name, files in files_of(sorted(packages)):
         version = str(Version(packages[name]["version"]))
-        hashes = sorted({each.sha256 for each in files if each.version == version})
+        hashes = sorted({file.sha256 for file in files if file.version == version})
         if not hashes:
             sys.exit(f"The package index has no SHA-256 for {name} {version}.")
         pin = f"{name}=={version}" + (f" ;{markers[name]}" if markers.get(name) else "")
-        entries[name] = " \\\n".join([pin, *(f"    --hash=sha256:{each}" for each in hashes)])
+        entries[name] = " \\\n".join([pin, *(f"    --hash=sha256:{digest}" for digest in hashes)])
     return entries
 
 
 def markers_of(requirements: list[str]) -> dict[str, str]:
     """Return the environment marker of each requirement that pins one version, by name."""
-    pins = (each for each in requirements if "==" in each.partition(";")[0])
-    return {each.partition("==")[0]: each.partition(";")[2] for each in pins}
+    pins = (requirement for requirement in requirements if "==" in requirement.partition(";")[0])
+    return {pin.partition("==")[0]: pin.partition(";")[2] for pin in pins}
 
 
 def write(file: str, requirements: list[str], entries: list[str], includes: str = "") -> None:
-    text = HEAD + "".join(f"{REQUIREMENT_PREFIX}{each}\n" for each in requirements) + includes
-    (FOLDER / f"{file}.txt").write_text(text + "".join(f"{each}\n" for each in entries), "utf-8")
+    text = (
+        HEAD
+        + "".join(f"{REQUIREMENT_PREFIX}{requirement}\n" for requirement in requirements)
+        + includes
+    )
+    (FOLDER / f"{file}.txt").write_text(text + "".join(f"{entry}\n" for entry in entries), "utf-8")
     print(f"    requirements/{file}.txt: {len(entries)} packages")
 
 
@@ -242,7 +250,7 @@ def renew(*, keep: bool) -> None:
 def renew_oldest(pins: list[str], newest: dict[str, dict[str, Any]]) -> None:
     """Lock the pins, and those of their dependencies that the other files cannot supply."""
     markers = markers_of(pins)
-    packages = resolve([each.partition(";")[0] for each in pins], [])
+    packages = resolve([pin.partition(";")[0] for pin in pins], [])
     differing = {
         name: metadata
         for name, metadata in packages.items()
@@ -256,7 +264,7 @@ def fits(candidate: dict[str, Any], packages: dict[str, dict[str, Any]]) -> bool
     from pip._vendor.packaging.requirements import Requirement
     from pip._vendor.packaging.utils import canonicalize_name
 
-    lines = (line for each in packages.values() for line in each.get("requires_dist", []))
+    lines = (line for package in packages.values() for line in package.get("requires_dist", []))
     return all(
         candidate["version"] in needed.specifier
         for needed in map(Requirement, lines)

@@ -44,7 +44,9 @@ def rendered(helm: str | Path, variant: str) -> str:
     text = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
     # Versions of Helm differ in the empty lines between documents.
     documents = re.split(r"^---\n# Source: .*\n", text, flags=re.MULTILINE)
-    return _HEAD + "---\n".join(f"{each.strip()}\n" for each in documents if each.strip())
+    return _HEAD + "---\n".join(
+        f"{document.strip()}\n" for document in documents if document.strip()
+    )
 
 
 def main() -> None:

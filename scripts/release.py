@@ -144,7 +144,7 @@ def add_editor(target: Path) -> None:
         }
     )
     root = bill["metadata"]["component"]["bom-ref"]
-    (ours,) = (each for each in bill["dependencies"] if each["ref"] == root)
+    (ours,) = (dependency for dependency in bill["dependencies"] if dependency["ref"] == root)
     ours.setdefault("dependsOn", []).append(EDITOR)
     target.write_text(json.dumps(bill, indent=2))
 
@@ -177,7 +177,8 @@ def main() -> None:
         with tarfile.open(dist / f"{name}.tar.gz") as package:
             package.extractall(scratch)
         compiled = {
-            each: build_compiled_wheel(Path(scratch, name), each, dist) for each in ARCHITECTURES
+            architecture: build_compiled_wheel(Path(scratch, name), architecture, dist)
+            for architecture in ARCHITECTURES
         }
         in_maven = re.sub("[.]dev.*", "-SNAPSHOT", version())
         starter = build_starter(Path(scratch, name, "java"), in_maven, source_url, dist)

@@ -23,7 +23,7 @@ def check_signing(key: str, source_url: str) -> None:
     """Exit before the long build if the bundle cannot be made."""
     if not source_url:
         sys.exit("Set SOURCE_URL to the project's public repository: a signed POM must name it.")
-    if missing := [each for each in ("mvn", "javac", "gpg") if not shutil.which(each)]:
+    if missing := [program for program in ("mvn", "javac", "gpg") if not shutil.which(program)]:
         sys.exit(f"Install {' and '.join(missing)} to sign the starter, or unset SIGNING_KEY.")
     listing = subprocess.run(["gpg", "--list-secret-keys", key], capture_output=True, check=False)
     if listing.returncode != 0:
@@ -42,7 +42,7 @@ def build_starter(java: Path, version: str, source_url: str, dist: Path) -> list
     name = f"{STARTER}-{version}"
     if not (java / f"target/{name}.jar").exists():
         sys.exit(f"Maven built no {name}.jar: set this version in java/pom.xml")
-    jars = [Path(shutil.copy(java / f"target/{name}{each}", dist)) for each in _JARS]
+    jars = [Path(shutil.copy(java / f"target/{name}{jar}", dist)) for jar in _JARS]
     return [*jars, shutil.copy(java / "pom.xml", dist / f"{name}.pom")]
 
 

@@ -25,11 +25,13 @@ def _cell(enforcer: Enforcer, path: str, language: Language) -> str:
 def pages() -> Iterator[tuple[Path, str]]:
     """Yield each page with the text that it should have."""
     for language, name in zip(LANGUAGES, _PAGES, strict=True):
-        head = [each.of(language) for each in (Text("Field", "字段"), Text("Meaning", "含义"))]
-        head += [each.title for each in ENFORCERS]
+        head = [
+            heading.of(language) for heading in (Text("Field", "字段"), Text("Meaning", "含义"))
+        ]
+        head += [enforcer.title for enforcer in ENFORCERS]
         rows = [head, ["---"] * len(head)]
         for path, field in declared_fields().items():
-            cells = (_cell(each, path, language) for each in ENFORCERS)
+            cells = (_cell(enforcer, path, language) for enforcer in ENFORCERS)
             rows.append([f"`{path}`", field.label.of(language), *cells])
         start = (_DOCS / name).read_text("utf-8").partition(_MARK)[0]
         yield _DOCS / name, f"{start}{_MARK}\n\n" + "".join(f"| {' | '.join(e)} |\n" for e in rows)

@@ -47,7 +47,7 @@ def seeds() -> bytes:
         record = registered_record(1_700_000_000_000, key, encoded, bytes(16), 2)
         found += (frame(rng), request(encoded), record, otlp_span(rng))
         found += (RandomClient(rng).frames(), envelope(rng), health_check(rng))
-    return b"".join(len(each).to_bytes(2) + each for each in found if len(each) <= 4096)
+    return b"".join(len(sample).to_bytes(2) + sample for sample in found if len(sample) <= 4096)
 
 
 def fuzz(scratch: Path, rounds: int) -> None:

@@ -21,9 +21,9 @@ def pages() -> Iterator[tuple[Path, str]]:
     for language in LANGUAGES:
         rows = [["Spring Boot", "Spring Cloud", Text("Tested with", "测试对象").of(language)]]
         rows.append(["---"] * 3)
-        for each in versions:
-            tested = _FIELD if "mybatis" in each else _SMALL
-            rows.append([each["boot"], each["cloud"], tested.of(language)])
+        for version in versions:
+            tested = _FIELD if "mybatis" in version else _SMALL
+            rows.append([version["boot"], version["cloud"], tested.of(language)])
         path = _ROOT / "docs" / language[:2] / "reference/spring-starter.md"
         start = path.read_text("utf-8").partition(_MARK)[0]
         yield path, f"{start}{_MARK}\n\n" + "".join(f"| {' | '.join(e)} |\n" for e in rows)

@@ -69,7 +69,7 @@ class _Site:
         self._bench, self._stack = bench, stack
 
     async def start(self) -> ssgovern.Registry:
-        listen = " ".join(f"listen {HOST}:{each};" for each in self.ports)
+        listen = " ".join(f"listen {HOST}:{port};" for port in self.ports)
         listen += f" listen {HOST}:{self.spans_port} http2;"
         service = nginx_with(f"server {{ {listen} return 200 $server_port; }}")
         place = replace(self._bench.place("service"), server_cores=self._bench.load_cores)
@@ -156,10 +156,10 @@ async def _in_turn(
     """Return each gateway's requests a second, and its processor time for one."""
     runs: dict[str, list[tuple[float, float]]] = {name: [] for name in gateways}
     for name in [*gateways] * bench.rounds:
-        await _until_idle([pid for each in gateways.values() for pid in each.pids])
+        await _until_idle([pid for gateway in gateways.values() for pid in gateway.pids])
         runs[name].append(await _load(gateways[name], min(bench.timing.measure_s, 4.0)))
-    rates = {name: _median([rate for rate, _ in each], "/s") for name, each in runs.items()}
-    return rates, {name: _median([cost for _, cost in each]) for name, each in runs.items()}
+    rates = {name: _median([rate for rate, _ in run], "/s") for name, run in runs.items()}
+    return rates, {name: _median([cost for _, cost in run]) for name, run in runs.items()}
 
 
 async def plain_throughput(bench: Bench) -> list[Result]:
@@ -174,8 +174,8 @@ async def plain_throughput(bench: Bench) -> list[Result]:
         launch = envoy_by_hand(port := free_port(), site.ports[0], is_plain=True)
         gateways = {OURS: await site.launch_ours("/api/")}
         gateways[ENVOY] = await site.launch(ENVOY, launch, port, "/api/")
-        for each in gateways.values():
-            await _load(each, bench.timing.warm_up_s)
+        for gateway in gateways.values():
+            await _load(gateway, bench.timing.warm_up_s)
         rates, costs = await _in_turn(bench, gateways)
     is_met = rates[OURS].value >= 0.8 * rates[ENVOY].value
     return [
@@ -205,9 +205,9 @@ async def throughput(bench: Bench) -> list[Result]:
                 absent[name] = NotMeasured(str(error))
             else:
                 gateways[name] = await site.launch(name, launch, port, "/api/")
-        for name, each in gateways.items():
+        for name, gateway in gateways.items():
             is_slow = name == SPRING and not bench.quick
-            await _load(each, _JVM_WARM_UP_S if is_slow else bench.timing.warm_up_s)
+            await _load(gateway, _JVM_WARM_UP_S if is_slow else bench.timing.warm_up_s)
         rates, costs = await _in_turn(bench, gateways)
     notes = [
         "32 connections; the service is nginx, on the core of wrk",
@@ -242,9 +242,9 @@ async def parts(bench: Bench) -> list[Result]:
         # A piece costs less than the machine's speed varies, so each runs at the same time as
         # the hand-written configuration, on the same core.
         by_hand, results = gateways.pop(ENVOY), []
-        for name, each in gateways.items():
+        for name, gateway in gateways.items():
             rounds = [
-                await asyncio.gather(_load(each, 1.0), _load(by_hand, 1.0))
+                await asyncio.gather(_load(gateway, 1.0), _load(by_hand, 1.0))
                 for _ in range(1 + bench.rounds)
             ][1:]
             figures = {
@@ -311,7 +311,7 @@ async def _costs(bench: Bench, services: int) -> _Costs:
         *ports, spare = site.ports
         store, names = RuleStore(registry), [f"s{number}" for number in range(services)]
         members = [ssgovern.Instance(id="", host=HOST, port=e, version=f"v{e}") for e in ports]
-        await registry.register_all([(name, each) for name in names for each in members])
+        await registry.register_all([(name, member) for name in names for member in members])
         await _publish_entries(store, names)
         gateway = await site.launch_ours(f"/{names[-1]}/")
 
@@ -325,12 +325,12 @@ async def _costs(bench: Bench, services: int) -> _Costs:
 
         for name in names:
             await _get(gateway.port, f"/{name}/")
-        before = [scheduled_s(each) for each in gateway.pids]
+        before = [scheduled_s(pid) for pid in gateway.pids]
         await asyncio.sleep(_REPORT_S)
         agent_ms, envoy_ms = (
             1e3 * (scheduled_s(pid) - was) for pid, was in zip(gateway.pids, before, strict=True)
         )
-        sizes = " and ".join(f"{resident_bytes(each) >> 20} MiB" for each in gateway.pids)
+        sizes = " and ".join(f"{resident_bytes(pid) >> 20} MiB" for pid in gateway.pids)
         counting = (
             f"{services:,} services: reporting one interval with calls to all costs the agent"
             f" {agent_ms:.0f} ms and Envoy {envoy_ms:.0f} ms; they hold {sizes}"

@@ -21,12 +21,12 @@ _EARLY = "early_header_mutation_extensions"
 def _plain(value: Any) -> Any:
     """Unpack each `TypedStruct`, so that all settings have one form."""
     if isinstance(value, list):
-        return [_plain(each) for each in value]
+        return [_plain(element) for element in value]
     if not isinstance(value, dict):
         return value
     if value.get("@type", "").endswith(".TypedStruct"):
         value = {"@type": value["type_url"], **value.get("value", {})}
-    return {name: _plain(each) for name, each in value.items()}
+    return {name: _plain(element) for name, element in value.items()}
 
 
 class StaticGateway:
@@ -35,7 +35,7 @@ class StaticGateway:
     def __init__(self, admin_socket: Path) -> None:
         with httpx.Client(transport=httpx.HTTPTransport(uds=str(admin_socket))) as admin:
             dumps = _plain(admin.get("http://envoy/config_dump?include_eds").json()["configs"])
-        dump = {name: value for each in dumps for name, value in each.items()}
+        dump = {name: value for dumped in dumps for name, value in dumped.items()}
         self.bootstrap = dump["bootstrap"]
         self.listener = dump["dynamic_listeners"][0]["active_state"]["listener"]
         self.table = dump["dynamic_route_configs"][0]["route_config"]
@@ -44,8 +44,8 @@ class StaticGateway:
         self.http = self.listener["filter_chains"][0]["filters"][0]["typed_config"]
         self.entries, self.callee = self.table["virtual_hosts"]
 
-        for each in (self.listener, self.table, self.cluster, members):
-            del each["@type"]
+        for resource in (self.listener, self.table, self.cluster, members):
+            del resource["@type"]
         del self.bootstrap["admin"], self.bootstrap["dynamic_resources"]
         del self.cluster["eds_cluster_config"], self.http["rds"]
         self.cluster |= {"type": "STATIC", "load_assignment": members}
@@ -54,10 +54,12 @@ class StaticGateway:
         self.http["tracing"]["random_sampling"] = {"value": 1}
         self.bootstrap["static_resources"]["clusters"].append(self.cluster)
         self.bootstrap["static_resources"]["listeners"] = [self.listener]
-        self.filters = {each["name"]: each for each in self.http["http_filters"]}
-        for each in dump["ecds_filters"]:
-            used = self.filters[each["ecds_filter"]["name"]]
-            used["typed_config"] = each["ecds_filter"]["typed_config"]
+        self.filters = {
+            http_filter["name"]: http_filter for http_filter in self.http["http_filters"]
+        }
+        for ecds_filter in dump["ecds_filters"]:
+            used = self.filters[ecds_filter["ecds_filter"]["name"]]
+            used["typed_config"] = ecds_filter["ecds_filter"]["typed_config"]
             del used["config_discovery"]
 
     def launch(self) -> tuple[Launch, int]:
@@ -73,7 +75,9 @@ class StaticGateway:
 
     def _drop_unused_filters(self) -> None:
         used = {SCRIPT, "router", *self.callee["typed_per_filter_config"]}
-        self.http["http_filters"] = [each for name, each in self.filters.items() if name in used]
+        self.http["http_filters"] = [
+            http_filter for name, http_filter in self.filters.items() if name in used
+        ]
 
     def _drop_warnings(self) -> None:
         del self.http["access_log"]
@@ -91,9 +95,9 @@ class StaticGateway:
     def _drop_header_edits(self) -> None:
         early = self.http[_EARLY][0]["typed_config"]
         early["mutations"] = [e for e in early["mutations"] if HOST_HEADER in json.dumps(e)]
-        for each in (self.table, self.callee):
-            for name in [name for name in each if "_headers_to_" in name]:
-                del each[name]
+        for resource in (self.table, self.callee):
+            for name in [name for name in resource if "_headers_to_" in name]:
+                del resource[name]
 
     def _drop_second_routing(self) -> None:
         del self.http[_EARLY], self.table["vhost_header"]

@@ -90,7 +90,7 @@ async def starter(bench: Bench) -> list[Result]:
             program.kill()
             await program.wait()
     # The first rounds warm the JVM up.
-    warm = {name: each[2:] for name, each in costs.items()}
+    warm = {name: cost[2:] for name, cost in costs.items()}
     figures = {n: Figure(statistics.median(e), "s", min(e), max(e)) for n, e in warm.items()}
     return [
         Result(

@@ -65,7 +65,7 @@ async def guarding(bench: Bench) -> list[Result]:
         return [Result(what, {OURS: missing})]
     path = (await _build(bench, "JMH"))["JMH"]
     texts = _LIMIT.format("stock", "at: caller, rate: 1000000000/s"), _BREAKER
-    rules = rules_for("stock", [check_text(each).document for each in texts], 0)
+    rules = rules_for("stock", [check_text(text).document for text in texts], 0)
     sent = service_body("stock", rules, features=[FULL]).rules.model_dump_json()
     options = f"-Drules={sent}", f"-Duser.home={bench.directory}"
     results, file = [], bench.directory / "jmh.json"
@@ -82,8 +82,8 @@ async def guarding(bench: Bench) -> list[Result]:
         if jmh.returncode:
             raise RuntimeError(f"JMH failed:\n{printed}")
         ours, theirs = (
-            _median(each["primaryMetric"]["rawData"][0], "s")
-            for each in json.loads(file.read_text())
+            _median(result["primaryMetric"]["rawData"][0], "s")
+            for result in json.loads(file.read_text())
         )
         title, figures = f"{what}, threads: {threads}", {OURS: ours, _SENTINEL: theirs}
         results.append(Result(title, figures, "≤ Sentinel", ours.value <= theirs.value))
@@ -114,13 +114,15 @@ async def _shop(
         if not await _get(port, _PATH):
             raise ConnectionError("the answer is not 200")
 
-    async with running([*argv, *(f"--{each}" for each in (*own, *settings))], place) as process:
+    async with running(
+        [*argv, *(f"--{setting}" for setting in (*own, *settings))], place
+    ) as process:
         await process.until_serving(answers, within_s=300.0)
         yield process, port
 
 
 def _of_starter(*ports: int) -> list[str]:
-    servers = ",".join(f"{HOST}:{each}" for each in ports)
+    servers = ",".join(f"{HOST}:{port}" for port in ports)
     return [f"ssgovern.server={servers}", "spring.config.import=ssgovern:shop.yaml"]
 
 
@@ -192,7 +194,7 @@ async def _rates(bench: Bench, paths: dict[str, str], of: dict[str, list[str]]) 
         for name in [*rates] * bench.rounds:
             rates[name].append((await _load(loaded[name], bench.timing.measure_s))[0])
             await _until_idle(loaded[name].pids)
-    ours, theirs = (_median(each, "/s") for each in rates.values())
+    ours, theirs = (_median(rate, "/s") for rate in rates.values())
     return Result(
         "Spring starter: requests a second, each with one call of its own",
         {OURS: ours, _NACOS: theirs},
@@ -228,20 +230,21 @@ async def shared_limit(bench: Bench) -> list[Result]:
     ):
         rule = _LIMIT.format("shop", f"rate: {_SHARED_PER_S}/s, shared: true")
         await RuleStore(registry).publish(check_text(rule))
-        settings = _of_starter(*(each.http_port for each in cluster.all()))
+        settings = _of_starter(*(member.http_port for member in cluster.all()))
         starting = (stack.enter_async_context(_shop(bench, path, settings)) for _ in range(3))
         ports = [port for _, port in await asyncio.gather(*starting)]
         primary = (await cluster.primaries())[shard_of("default", "default", "shop")]
         killed_s = time.monotonic() + 2 * _WINDOW_S
         asyncio.get_running_loop().call_later(2 * _WINDOW_S, cluster[primary].send, signal.SIGKILL)
-        await asyncio.gather(*(offer(each, killed_s + 4 * _WINDOW_S) for each in ports))
+        await asyncio.gather(*(offer(port, killed_s + 4 * _WINDOW_S) for port in ports))
     rates = [
-        sum(0 <= each - killed_s - number * _WINDOW_S < _WINDOW_S for each in admitted) / _WINDOW_S
+        sum(0 <= time_s - killed_s - number * _WINDOW_S < _WINDOW_S for time_s in admitted)
+        / _WINDOW_S
         for number in range(4)
     ]
-    is_met = all(abs(each - _SHARED_PER_S) <= _SHARED_PER_S / 10 for each in rates)
+    is_met = all(abs(rate - _SHARED_PER_S) <= _SHARED_PER_S / 10 for rate in rates)
     note = f"in each {_WINDOW_S} s from the kill on: {', '.join(f'{e:.0f}' for e in rates)}"
-    note += f"; offered: {sum(each >= killed_s for each in offered) / (4 * _WINDOW_S):.0f}/s"
+    note += f"; offered: {sum(time_s >= killed_s for time_s in offered) / (4 * _WINDOW_S):.0f}/s"
     return [Result(what, {OURS: _median(rates, "/s")}, "within a tenth", is_met, [note])]
 
 

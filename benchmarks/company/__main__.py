@@ -177,7 +177,7 @@ def main() -> int:
             name, versions = RNACOS, [f"{RNACOS} {RNACOS_VERSION}"]
         rows = [Result(what, {name: figure}) for what, figure in run.figures.items()]
         write_json(rows, versions, asked.json)
-    return int(any(each.losses for each in run.results))
+    return int(any(result.losses for result in run.results))
 
 
 if __name__ == "__main__":

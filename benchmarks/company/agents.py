@@ -83,7 +83,7 @@ def _jvm_metrics(start_ns: int, fault: str) -> bytes:
     metrics: list[Any] = []
 
     def add(name: str, form: str, labels: Sequence[Mapping[str, object]], **values: Any) -> None:
-        points = [{**times, **values, "attributes": _pairs(each)} for each in labels]
+        points = [{**times, **values, "attributes": _pairs(label)} for label in labels]
         kind = {"data_points": points, "aggregation_temporality": 2}
         if form == "histogram":
             metrics.append({"name": name, "unit": "s", "histogram": kind})
@@ -91,8 +91,8 @@ def _jvm_metrics(start_ns: int, fault: str) -> bytes:
             metrics.append({"name": name, "sum": kind | {"is_monotonic": form == "counter"}})
 
     pools = [
-        {"jvm.memory.pool.name": each, "jvm.memory.type": "heap" if "G1" in each else "non_heap"}
-        for each in _POOLS
+        {"jvm.memory.pool.name": pool, "jvm.memory.type": "heap" if "G1" in pool else "non_heap"}
+        for pool in _POOLS
     ]
     add("jvm.memory.used", "level", pools, as_double=1e9 if fault == "heap" else 25e6)
     for name, some in ("committed", pools), ("limit", pools[3:]), ("used_after_last_gc", pools[:3]):
@@ -121,9 +121,9 @@ class Agents:
         self.programs = company.programs
         self.faults: dict[int, str] = {}
         self._start_s, self._rng = start_s, random.Random()
-        self._resources = [field(1, self._resource(each)) for each in self.programs]
+        self._resources = [field(1, self._resource(program)) for program in self.programs]
         self._spans = [bytearray() for _ in self.programs]
-        self._busy = [each.number for each in self.programs if each.service.is_busy]
+        self._busy = [program.number for program in self.programs if program.service.is_busy]
         self._served = [0] * len(self.programs)
         self.calls = 0
         """The calls that programs served, in the requests built so far: their server spans."""
@@ -260,7 +260,7 @@ class _GrpcExporter(_HttpExporter):
         if pair in self._indexed:
             return b"%c" % (0x80 | 62 + self._indexed.index(pair))
         self._indexed.insert(0, pair)
-        return b"\x40" + b"".join(b"%c%b" % (len(each), each.encode()) for each in pair)
+        return b"\x40" + b"".join(b"%c%b" % (len(text), text.encode()) for text in pair)
 
     def send(self, signal: str, body: bytes) -> None:
         self._stream += 2
@@ -336,10 +336,12 @@ class AgentLoad:
                     turn += 1
                 await asyncio.sleep(_TICK_S)
         counts, until_s = self.counts, time.time() + 10
-        while sum(counts[each] for each in _OUTCOMES) < counts["sent"] and time.time() < until_s:
+        while (
+            sum(counts[outcome] for outcome in _OUTCOMES) < counts["sent"] and time.time() < until_s
+        ):
             await asyncio.sleep(0.1)
-        for each in self._opened:
-            each.transport.abort()
+        for exporter in self._opened:
+            exporter.transport.abort()
 
     def on_answer(self, body: bytes, *, is_ok: bool) -> None:
         """Count an answer. The body of a success is empty, or says why items were rejected."""

@@ -160,7 +160,7 @@ class CompanyRun:
             registry.subscribe_prefix("") as services,
         ):
             async for change in services:
-                unhealthy = [each for each in change.changed if not each.healthy]
+                unhealthy = [instance for instance in change.changed if not instance.healthy]
                 if lost := len(change.removed) + len(unhealthy):
                     self._fleet.losses["instances removed or unhealthy"] += lost
 
@@ -178,8 +178,11 @@ class CompanyRun:
             await grpc_clients.publish(self._fleet, firsts[0], [COMMON_ITEM], 0)
             async with asyncio.TaskGroup() as tasks:
                 for namespace in NAMESPACES:
-                    own = [each for each in firsts if each.service.namespace == namespace]
-                    items = [COMMON_ITEM, *(item for each in own for item in each.service.items)]
+                    own = [program for program in firsts if program.service.namespace == namespace]
+                    items = [
+                        COMMON_ITEM,
+                        *(item for program in own for item in program.service.items),
+                    ]
                     for part in range(4):
                         tasks.create_task(
                             grpc_clients.publish(self._fleet, own[0], items[part::4], 0)
@@ -246,7 +249,9 @@ class CompanyRun:
 
     async def change(self) -> None:
         """An item changes that 70 % of the clients follow."""
-        readers = [each for each in self._programs if each.service.namespace == NAMESPACES[0]]
+        readers = [
+            program for program in self._programs if program.service.namespace == NAMESPACES[0]
+        ]
         wanted = self._fleet.items_read + len(readers)
         async with self._measured(f"{len(readers):,} clients read a changed item"):
             await grpc_clients.publish(self._fleet, readers[0], [COMMON_ITEM], len(self.results))
@@ -342,10 +347,10 @@ class CompanyRun:
     async def balance(self) -> None:
         """The clients get until five minutes after the last start to spread out."""
         servers, connections = self._installation.servers, self._fleet.connections
-        end_s = max(each.started_s for each in servers) + _BALANCE_S
+        end_s = max(server.started_s for server in servers) + _BALANCE_S
         async with self._measured("five minutes after the last start") as notes:
             await asyncio.sleep(end_s - time.monotonic())
-            counts = [connections[each] for each in range(len(servers))]
+            counts = [connections[index] for index in range(len(servers))]
             times = max(counts) * len(counts) / sum(counts)
             notes.append(f"connections {counts}, so the busiest has {times:.2f} times its share")
 

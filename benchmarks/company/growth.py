@@ -52,20 +52,20 @@ class _GrowthRun:
     def __init__(self, company: Company, fleet: Fleet, run: CompanyRun, kind: str) -> None:
         self._company, self._fleet, self._run, self._kind = company, fleet, run, kind
         self._servers = fleet.installation.servers
-        self._pids = [each.processes()[0].pid for each in self._servers]
+        self._pids = [server.processes()[0].pid for server in self._servers]
         self._known_shares = [0.0] * len(self._pids)
         self.figures: dict[str, Figure] = {}
 
     async def _cpu_s(self, work: Awaitable[object]) -> list[float]:
         """Return each node's CPU time during some work, less what it would have used anyway."""
-        begun_s, before = time.monotonic(), [exact_cpu_s(each) for each in self._pids]
+        begun_s, before = time.monotonic(), [exact_cpu_s(pid) for pid in self._pids]
         await work
         seconds = time.monotonic() - begun_s
         nodes = zip(self._pids, before, self._known_shares, strict=True)
         return [exact_cpu_s(pid) - was_s - share * seconds for pid, was_s, share in nodes]
 
     async def _shares(self) -> list[float]:
-        return [each / _WINDOW_S for each in await self._cpu_s(asyncio.sleep(_WINDOW_S))]
+        return [cpu_s / _WINDOW_S for cpu_s in await self._cpu_s(asyncio.sleep(_WINDOW_S))]
 
     def _record(self, what: str, values: list[float], unit: Unit) -> None:
         title = f"{self._kind}, {len(self._pids)} nodes: {what}"
@@ -77,7 +77,9 @@ class _GrowthRun:
         fleet, programs = self._fleet, self._company.programs
         for version in range(1, _CHANGES + 1):
             wanted = fleet.items_read + len(programs)
-            for program in {each.service.namespace: each for each in programs}.values():
+            for program in {
+                company_program.service.namespace: company_program for company_program in programs
+            }.values():
                 await publish(fleet, program, [COMMON_ITEM], version)
             while fleet.items_read < wanted:
                 await asyncio.sleep(0.01)
@@ -87,7 +89,7 @@ class _GrowthRun:
     async def measure_costs(self, per_s: float) -> None:
         """Measure the clients' arrival, their idling, and a change that reaches all of them."""
         self._known_shares = await self._shares()
-        empty_bytes = [each.resident_bytes() for each in self._servers]
+        empty_bytes = [server.resident_bytes() for server in self._servers]
         self._record("without clients", self._known_shares, "share")
         if self._kind == "nacos":
             self._record("logins", await self._cpu_s(self._run.log_in(_LOGINS_AT_ONCE)), "s")
@@ -95,10 +97,12 @@ class _GrowthRun:
         self._record("arrival", await self._cpu_s(arrival), "s")
         await asyncio.sleep(_WINDOW_S)
         self._record("idle", idle := await self._shares(), "share")
-        self._known_shares = [sum(each) for each in zip(self._known_shares, idle, strict=True)]
+        self._known_shares = [sum(shares) for shares in zip(self._known_shares, idle, strict=True)]
         sizes = zip(self._servers, empty_bytes, strict=True)
-        self._record("memory", [each.resident_bytes() - was for each, was in sizes], "bytes")
-        self._record("change", [each / _CHANGES for each in await self._cpu_s(self._change())], "s")
+        self._record("memory", [process.resident_bytes() - was for process, was in sizes], "bytes")
+        self._record(
+            "change", [cpu_s / _CHANGES for cpu_s in await self._cpu_s(self._change())], "s"
+        )
 
     async def measure_rate(self, share: float) -> None:
         """Start the clients as fast as nodes with a CPU quota serve them."""
@@ -124,7 +128,9 @@ async def _measure(
         asyncio.TaskGroup() as tasks,
     ):
         fleet = Fleet(installation)
-        run = CompanyRun(company, fleet, place, lambda it: started.append(tasks.create_task(it)), 0)
+        run = CompanyRun(
+            company, fleet, place, lambda coroutine: started.append(tasks.create_task(coroutine)), 0
+        )
         await run.set_up(with_rules=False)
         if kind == "starter":
             await run.get_credentials(kind)
@@ -136,7 +142,7 @@ async def _measure(
             await growth.measure_rate(asked.quota)
         else:
             await growth.measure_costs(asked.arrivals)
-        if losses := sum((each.losses for each in run.results), fleet.losses):
+        if losses := sum((result.losses for result in run.results), fleet.losses):
             raise LoadError(f"running instances were lost: {dict(losses)}")
         for server in installation.servers:
             server.processes()[0].kill()
@@ -146,7 +152,7 @@ async def _measure(
 
 
 def _median(runs: list[Figure]) -> Figure:
-    values = [each.value for each in runs]
+    values = [figure.value for figure in runs]
     return Figure(median(values), runs[0].unit, min(values), max(values))
 
 
@@ -181,11 +187,13 @@ def main() -> None:
             for what, figure in uvloop.run(_measure(asked, place, nodes, kind)).items():
                 runs.setdefault(what, []).append(figure)
         gc.collect()
-    figures = {what: _median(each) for what, each in runs.items()}
+    figures = {what: _median(run) for what, run in runs.items()}
     for what, figure in figures.items() if asked.runs > 1 else ():
         print(f"median of {what}: {figure} ({figure.spread})")
     if asked.json is not None:
-        rows = [Result(what, {asked.release or OURS: it}) for what, it in figures.items()]
+        rows = [
+            Result(what, {asked.release or OURS: measured}) for what, measured in figures.items()
+        ]
         write_json(rows, [], asked.json)
 
 

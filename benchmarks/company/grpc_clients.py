@@ -39,7 +39,7 @@ def _count_healthy(message: bytes) -> int:
     if b"ssg-origin" not in message:
         return message.count(b'"healthy":true')
     # A bridge's copy may stand beside its original.
-    return len({each["ip"] for each in hosts_in(message) if each["healthy"] and each["enabled"]})
+    return len({host["ip"] for host in hosts_in(message) if host["healthy"] and host["enabled"]})
 
 
 class _RpcClient(ABC):
@@ -118,7 +118,7 @@ class _NamingClient(_RpcClient):
 
     def __init__(self, fleet: Fleet, program: CompanyProgram) -> None:
         super().__init__(fleet, program)
-        self._sizes = {each.name.encode(): 0 for each in program.callees}
+        self._sizes = {callee.name.encode(): 0 for callee in program.callees}
         self._awaited: set[bytes] = set()
         """The services whose whole list this connection has yet to receive as a push."""
 
@@ -164,7 +164,7 @@ class _ConfigClient(_RpcClient):
 
     def __init__(self, fleet: Fleet, program: CompanyProgram) -> None:
         super().__init__(fleet, program)
-        self._md5s = {each.encode(): b"" for each in program.items}
+        self._md5s = {item.encode(): b"" for item in program.items}
         self._notified = asyncio.Event()
 
     async def _work(self, connection: NacosConnection, *, is_first: bool) -> None:
@@ -175,7 +175,7 @@ class _ConfigClient(_RpcClient):
                 self._fleet.items_read += 1
             self._notified.clear()
             response = await self._redo(partial(connection.listen, self._md5s))
-            changed = [each for each in self._md5s if each in response]
+            changed = [md5 for md5 in self._md5s if md5 in response]
             if not changed:
                 self._fleet.unserved.discard(self)
                 await self._notified.wait()

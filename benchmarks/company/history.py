@@ -97,11 +97,11 @@ def _send_sample(directory: Path, company: Company, now_s: int) -> None:
     store = CountStore(directory, 1 << 30)
     # A running total, such as the processor time, has a rate only from its second export.
     rounds = [("metrics", now_s - METRICS_PERIOD_S), ("metrics", now_s)]
-    rounds += [("traces", each) for each in range(now_s, now_s + _SENT_S, PERIOD_S)]
+    rounds += [("traces", index) for index in range(now_s, now_s + _SENT_S, PERIOD_S)]
     with closing(store.database):
         for signal, at_s in rounds:
             for first in range(0, len(agents.programs), 500):
                 some = agents.programs[first : first + 500]
-                body = b"".join(agents.body(signal, each.number, at_s + 1) for each in some)
+                body = b"".join(agents.body(signal, program.number, at_s + 1) for program in some)
                 delivery = TelemetryDelivery("traces" if signal == "traces" else "metrics", body)
                 store.write([batch_of(delivery, body, book, 1000 * at_s)], {}, {}, now_s)

@@ -111,7 +111,7 @@ class _HttpClient:
             for request in first:
                 await self.insist(request)
             while True:
-                if None not in [await self.maybe_send(each) for each in repeated]:
+                if None not in [await self.maybe_send(message) for message in repeated]:
                     self._fleet.unserved.discard(self)
                 await asyncio.sleep(period_s)
 
@@ -167,7 +167,7 @@ async def consul(fleet: Fleet, program: CompanyProgram) -> None:
     """Read the callees and register; then pass a TTL check of 30 s every 10 s."""
     service = {"ID": program.host, "Name": program.service.name, "Address": program.host}
     body = {**service, "Port": 8080, "Check": {"TTL": "30s", "Status": "passing"}}
-    first = [http_request("GET", f"/v1/health/service/{each.name}") for each in program.callees]
+    first = [http_request("GET", f"/v1/health/service/{callee.name}") for callee in program.callees]
     first.append(http_request("PUT", "/v1/agent/service/register", body))
     passed = http_request("PUT", f"/v1/agent/check/pass/service:{program.host}")
     headers = f"x-consul-token: {fleet.installation.program_token}\r\n"

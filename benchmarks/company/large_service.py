@@ -28,11 +28,11 @@ class LargeService:
         """The services get numbers from `first_service` to just below `next_service`."""
         first = first_service + -first_service % 10
         self.next_service = first + 10 * (1 + _ROUNDS + CALLERS // INSTANCES_PER_SERVICE)
-        services = [CompanyService(each) for each in range(first, self.next_service, 10)]
+        services = [CompanyService(index) for index in range(first, self.next_service, 10)]
         called = tuple(services[: 1 + _ROUNDS])
         self.callers = [
-            CompanyProgram(each.number * INSTANCES_PER_SERVICE + copy, each, called)
-            for each in services[len(called) :]
+            CompanyProgram(service.number * INSTANCES_PER_SERVICE + copy, service, called)
+            for service in services[len(called) :]
             for copy in range(INSTANCES_PER_SERVICE)
         ]
         self._fleet, self._large, self._small = fleet, called[0], called[1:]
@@ -43,11 +43,11 @@ class LargeService:
     async def hold(self) -> None:
         """Register the instances of the called services, and hold them until cancelled."""
         wanted = [(self._large, number) for number in range(LARGE_SIZE)]
-        wanted += [(each, n) for each in self._small for n in range(INSTANCES_PER_SERVICE)]
+        wanted += [(service, n) for service in self._small for n in range(INSTANCES_PER_SERVICE)]
         async with self._registry:
             for first in range(0, len(wanted), _REGISTERING_MAX):
                 some = wanted[first : first + _REGISTERING_MAX]
-                await asyncio.gather(*(self._register(*each) for each in some))
+                await asyncio.gather(*(self._register(*entry) for entry in some))
             self.is_registered.set()
             await asyncio.Future()
 
@@ -75,7 +75,7 @@ class LargeService:
 
     def _cpu_s(self) -> float:
         servers = self._fleet.installation.servers
-        return sum(exact_cpu_s(each.pid) for server in servers for each in server.processes())
+        return sum(exact_cpu_s(process.pid) for server in servers for process in server.processes())
 
     async def _register(self, service: CompanyService, number: int) -> None:
         host = f"127.2.{number // 250}.{1 + number % 250}"

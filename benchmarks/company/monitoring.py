@@ -143,14 +143,18 @@ class MonitoredCompany:
         for first in range(0, len(programs), 100):
             await asyncio.gather(
                 *(
-                    self._clients[each.service.namespace].register(
-                        each.service.name, host=each.host, port=80, version=version, ephemeral=False
+                    self._clients[program.service.namespace].register(
+                        program.service.name,
+                        host=program.host,
+                        port=80,
+                        version=version,
+                        ephemeral=False,
                     )
-                    for each in programs[first : first + 100]
+                    for program in programs[first : first + 100]
                 )
             )
-            for each in programs[first : first + 100]:
-                self.agents.deploy(each, version)
+            for program in programs[first : first + 100]:
+                self.agents.deploy(program, version)
 
     async def _start_collector(self, stack: AsyncExitStack, place: Place, processes: int) -> None:
         """Start the collector, and wait until all its processes answer."""
@@ -178,17 +182,17 @@ class MonitoredCompany:
 
     async def counted_calls(self) -> int:
         """Return the served calls that the collector has committed since its start."""
-        answers = [await self._query(f"metrics?namespace={each}") for each in NAMESPACES]
+        answers = [await self._query(f"metrics?namespace={namespace}") for namespace in NAMESPACES]
         return sum(
-            e["buckets"][-1] for each in answers for e in each["calls"] if e["side"] == "callee"
+            e["buckets"][-1] for answer in answers for e in answer["calls"] if e["side"] == "callee"
         )
 
     async def _on_hook(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).lower()
         body = await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0]))
-        for each in (e for e in json.loads(body)["events"] if e["change"] == "firing"):
-            due_s = (each["time_ms"] + ALARMS_LAG_MS) / 1000
-            self.late_s.setdefault((each["service"], each["name"]), time.time() - due_s)
+        for event in (e for e in json.loads(body)["events"] if e["change"] == "firing"):
+            due_s = (event["time_ms"] + ALARMS_LAG_MS) / 1000
+            self.late_s.setdefault((event["service"], event["name"]), time.time() - due_s)
         writer.write(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n")
         writer.close()
 
@@ -212,14 +216,14 @@ class MonitoredCompany:
         """Make ten services faulty, among them the two quietest and the two last by name."""
         # The alarm of a service that was faulty before may still be firing.
         services = [e for e in self.company.services if e.number not in self.agents.faults]
-        callers = Counter(callee for each in self.agents.programs for callee in each.callees)
-        largest = [each for each in services if each.namespace == NAMESPACES[0]]
-        chosen = sorted(largest, key=lambda each: callers[each])[:2]
-        chosen += sorted(largest, key=lambda each: each.name)[-2:]
+        callers = Counter(callee for program in self.agents.programs for callee in program.callees)
+        largest = [service for service in services if service.namespace == NAMESPACES[0]]
+        chosen = sorted(largest, key=lambda service: callers[service])[:2]
+        chosen += sorted(largest, key=lambda service: service.name)[-2:]
         chosen = list(dict.fromkeys([*chosen, *rng.sample(services, 10)]))[:10]
         faults = dict(zip(chosen, [*_FAULTS[:2], *_FAULTS, *_FAULTS], strict=True))
-        self.agents.faults = {each.number: fault for each, fault in faults.items()}
-        return {(each.name, fault) for each, fault in faults.items()}
+        self.agents.faults = {service.number: fault for service, fault in faults.items()}
+        return {(service.name, fault) for service, fault in faults.items()}
 
     async def page(self, path: str) -> tuple[str, str]:
         """Load a page as a browser does; return it, and the time until it had its data."""
@@ -257,7 +261,7 @@ async def _cost(
     """Print what the load costs some processes together, and the peak memory of each."""
 
     def totals() -> tuple[float, float, float]:
-        cpu_s = sum(sum(each.cpu_times()[:2]) for each in servers)
+        cpu_s = sum(sum(server.cpu_times()[:2]) for server in servers)
         return time.monotonic(), cpu_s, load.counts["accepted"] + load.counts["counted"]
 
     before = totals()
@@ -267,7 +271,7 @@ async def _cost(
     print(
         f"{what}: {rate:,.0f} requests a second, {share:.0%} of a core,"
         f" {1e6 * share / max(rate, 1):.0f} µs a request,"
-        f" at most {' and '.join(f'{_peak_mb(each):,}' for each in servers)} MB so far"
+        f" at most {' and '.join(f'{_peak_mb(server):,}' for server in servers)} MB so far"
     )
     return {
         "share of a core": Figure(share, "share"),
@@ -292,14 +296,14 @@ async def _with_faults(run: MonitoredCompany, asked: argparse.Namespace, *, is_g
         await asyncio.sleep(METRICS_PERIOD_S - PERIOD_S)
         costs = await _cost(what, load, (1 if is_grpc else 2) * asked.seconds, run.collector)
         if not is_grpc:
-            run.results += [Result(f"HTTP: {e}", {OURS: each}) for e, each in costs.items()]
+            run.results += [Result(f"HTTP: {e}", {OURS: figure}) for e, figure in costs.items()]
         while not planted <= run.late_s.keys() and time.time() < until_s:
             await asyncio.sleep(1)
         if not is_grpc:
             overview = (await run.time_pages())["Overview"]
-            shown = {each for each in planted if f"{each[1]} · {each[0]}" in overview}
+            shown = {fault for fault in planted if f"{fault[1]} · {fault[0]}" in overview}
             print(f"  {len(shown)} of 10 faults are on the Overview")
-    late_s = {alarm: each for alarm, each in run.late_s.items() if alarm not in earlier}
+    late_s = {alarm: delay_s for alarm, delay_s in run.late_s.items() if alarm not in earlier}
     sent = planted & late_s.keys()
     print(
         f"  {len(sent)} of 10 faults (seed {asked.seed}) reached the webhook, at most"
@@ -341,10 +345,12 @@ async def _wave(run: MonitoredCompany, asked: argparse.Namespace) -> int:
     async with run.sending([run.ports["http"]]) as load:
         await _cost("Before the wave", load, METRICS_PERIOD_S, run.collector)
         planted = run.plant_faults(random.Random(asked.seed))
-        sound = [each for each in run.company.services if each.number not in run.agents.faults][
-            :100
-        ]
-        await run.deploy([each for each in run.agents.programs if each.service in sound], "v3")
+        sound = [
+            service for service in run.company.services if service.number not in run.agents.faults
+        ][:100]
+        await run.deploy(
+            [program for program in run.agents.programs if program.service in sound], "v3"
+        )
         began_s, verdicts = time.monotonic(), Counter[str]()
         await _cost("During the wave", load, _FAULTS_S_MAX, run.collector)
         sent, late_s = planted & run.late_s.keys(), max(run.late_s.values(), default=0)
@@ -353,9 +359,11 @@ async def _wave(run: MonitoredCompany, asked: argparse.Namespace) -> int:
             while not verdicts or verdicts["judging"]:
                 await asyncio.sleep(15)
                 items = system.configuration
-                stored = [await items.get(each.name) for each in await items.items(DEPLOYMENTS)]
-                records = (Deployments.model_validate_json(each.content or b"") for each in stored)
-                verdicts = Counter(each.deployments[-1].verdict for each in records)
+                stored = [await items.get(item.name) for item in await items.items(DEPLOYMENTS)]
+                records = (
+                    Deployments.model_validate_json(version.content or b"") for version in stored
+                )
+                verdicts = Counter(deployments.deployments[-1].verdict for deployments in records)
                 print(f"  after {time.monotonic() - began_s:.0f} s: {dict(verdicts)}")
     return len(planted - sent)
 

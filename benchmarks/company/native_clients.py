@@ -17,8 +17,8 @@ _CHECK_S = 10.0
 class _NativeClient(Idler):
     def __init__(self, fleet: Fleet, program: CompanyProgram) -> None:
         own = ServiceKey(program.service.namespace, DEFAULT_GROUP, program.service.name)
-        items = [topic_of("config", own._replace(service=each)) for each in program.items]
-        callees = [own._replace(service=each.name) for each in program.callees]
+        items = [topic_of("config", own._replace(service=item)) for item in program.items]
+        callees = [own._replace(service=callee.name) for callee in program.callees]
         super().__init__(fleet.shard_map, own, [*items, *callees])
         self._fleet, self._program = fleet, program
 
@@ -40,6 +40,6 @@ async def native(fleet: Fleet, program: CompanyProgram) -> None:
         await client.subscribe()
         fleet.unserved.remove(client)
         fleet.subscribed.add(program.number)
-        while not (errors := [each.error for each in client.links.values() if each.error]):
+        while not (errors := [link.error for link in client.links.values() if link.error]):
             await asyncio.sleep(_CHECK_S)
         raise LoadError(errors[0])

@@ -33,7 +33,7 @@ _USER_CACHE_S = 16.0
 def _nacos(place: Place, jar: Path, port: int, settings: Mapping[str, object]) -> ServerProcess:
     opened = ("java.lang", "java.lang.reflect", "java.util")
     argv = ["java", "-Xms2g", "-Xmx2g", *(f"--add-opens=java.base/{e}=ALL-UNNAMED" for e in opened)]
-    argv += [f"-D{each}.home={place.directory}" for each in ("nacos", "user")]
+    argv += [f"-D{prefix}.home={place.directory}" for prefix in ("nacos", "user")]
     argv += [f"-Dnacos.server.ip={HOST}", f"-Dnacos.remote.grpc.listen.ip={HOST}"]
     argv += ["-Ddb.pool.config.connectionTimeout=60000"]
     # Nacos 3 has another name for its port, and would also start a console.
@@ -73,7 +73,7 @@ def cluster_settings(ports: list[int], database_port: int) -> dict[str, str]:
     return {
         "nacos.standalone": "false",
         "nacos.core.member.lookup.type": "file",
-        "nacos.member.list": ",".join(f"{HOST}:{each}" for each in ports),
+        "nacos.member.list": ",".join(f"{HOST}:{port}" for port in ports),
         # Without a list of members, Nacos would ask a public host for one.
         "address.server.domain": HOST,
         "nacos.remote.grpc.listen.ip": HOST,
@@ -91,7 +91,7 @@ def cluster_settings(ports: list[int], database_port: int) -> dict[str, str]:
 def schema_in(jar: Path) -> list[str]:
     """Return the statements that create Nacos's tables."""
     with zipfile.ZipFile(jar) as outer:
-        name = next(each for each in outer.namelist() if re.search(r"/nacos-config-\d", each))
+        name = next(entry for entry in outer.namelist() if re.search(r"/nacos-config-\d", entry))
         with zipfile.ZipFile(io.BytesIO(outer.read(name))) as inner:
             script = inner.read("META-INF/mysql-schema.sql").decode()
     return re.findall(r"(?ms)^(?:CREATE|INSERT) .*?;\s*$", script)
@@ -121,7 +121,9 @@ def _mariadb(place: Place, schema: list[str]) -> ServerProcess:
     home, port = place.directory, free_port()
     home.mkdir()
     statements = ("CREATE DATABASE test;", "USE test;", *schema)
-    (home / "init.sql").write_text("".join(" ".join(each.split()) + "\n" for each in statements))
+    (home / "init.sql").write_text(
+        "".join(" ".join(statement.split()) + "\n" for statement in statements)
+    )
     argv = ["/usr/sbin/mariadbd", "--no-defaults", f"--user={getpass.getuser()}", "--socket=socket"]
     argv += [f"--datadir={home}", f"--init-file={home}/init.sql", "--character-set-server=utf8mb4"]
     argv += [f"--bind-address={HOST}", f"--port={port}", "--skip-grant-tables"]
@@ -139,7 +141,7 @@ async def _add_nacos_users(nacos: Installation, company: Company) -> None:
         await asyncio.sleep(_USER_CACHE_S)
         login = await post("users/login", username="nacos", password=nacos.password)
         nacos.admin_token = http.headers["accessToken"] = login.json()["accessToken"]
-        for team in dict.fromkeys(each.team for each in company.services):
+        for team in dict.fromkeys(service.team for service in company.services):
             await post("users", username=team, password=nacos.password)
             await post("roles", username=team, role="program")
         await post("permissions", role="program", resource="*:*:*", action="rw")

@@ -82,9 +82,11 @@ class Company:
         services = self.services
         return [
             CompanyProgram(
-                each.number * INSTANCES_PER_SERVICE + copy, each, _callees(each, len(services))
+                service.number * INSTANCES_PER_SERVICE + copy,
+                service,
+                _callees(service, len(services)),
             )
-            for each in services
+            for service in services
             for copy in range(INSTANCES_PER_SERVICE)
         ]
 

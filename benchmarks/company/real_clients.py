@@ -49,7 +49,7 @@ class RealClients:
             prefix = prefix.replace(".", "_")
             self._env |= {f"{prefix}enable": "true", f"{prefix}trustCollectionChainPath": str(ca)}
             python[1:1] = "-c", _PYTHON_WITH_TLS
-            python += [str(ca.with_name(each)) for each in (ca.name, "node.pem", "node.key")]
+            python += [str(ca.with_name(name)) for name in (ca.name, "node.pem", "node.key")]
         self._commands = {
             "Java": [*java, "-jar", f"{installed}/java/nacos/target/nacos.jar"],
             "Go": [f"{installed}/go/bin/nacos"],

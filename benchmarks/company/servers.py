@@ -84,7 +84,7 @@ class ServerProcess:
         return [parent, *parent.children(recursive=True)]
 
     def resident_bytes(self) -> int:
-        return sum(each.memory_info().rss for each in self.processes())
+        return sum(process.memory_info().rss for process in self.processes())
 
     async def until_logged(self, text: str) -> None:
         """Wait for a text in the server's output. Raises StartError."""
@@ -99,16 +99,18 @@ class ServerProcess:
         port = self.ports["listen"] + PORT_STEP * number
         for process in self.processes():
             with suppress(psutil.NoSuchProcess):
-                if any(each.laddr.port == port for each in process.net_connections("tcp")):
+                if any(
+                    connection.laddr.port == port for connection in process.net_connections("tcp")
+                ):
                     return process
         return None
 
     def cpu_s(self) -> float:
         """Return the CPU time of all the server's runs, including children that have ended."""
         total_s = self._ended_cpu_s
-        for each in self.processes():
+        for process in self.processes():
             with suppress(psutil.NoSuchProcess):
-                total_s += sum(each.cpu_times()[:4])
+                total_s += sum(process.cpu_times()[:4])
         return total_s
 
 
@@ -136,14 +138,14 @@ class Installation:
         return "listen" in self.servers[0].ports
 
     def cpu_s(self) -> float:
-        return sum(each.cpu_s() for each in self.servers + self.databases)
+        return sum(process.cpu_s() for process in self.servers + self.databases)
 
     def resident_bytes(self) -> int:
-        return sum(each.resident_bytes() for each in self.servers + self.databases)
+        return sum(process.resident_bytes() for process in self.servers + self.databases)
 
     def addresses(self, port: str) -> str:
         """Return one port's address at every server, separated by commas."""
-        return ",".join(f"{HOST}:{each.ports[port]}" for each in self.servers)
+        return ",".join(f"{HOST}:{server.ports[port]}" for server in self.servers)
 
     def connect(self, namespace: str = "default") -> ssgovern.Registry:
         """Return an admin's client, which is not open yet."""
@@ -194,7 +196,7 @@ class Installation:
         async with self.connect() as registry:
             add = AccessAdministration(registry).set_user
             await add("admin", create=True, password=self.password, roles=["admin"])
-            for team in dict.fromkeys(each.team for each in company.services):
+            for team in dict.fromkeys(service.team for service in company.services):
                 await add(team, create=True, password=self.password, roles=PROGRAM_ROLES)
             self.program_token = (
                 await AccessAdministration(registry).create_token(roles=PROGRAM_ROLES)
@@ -209,7 +211,10 @@ class Installation:
 
     async def apply_rules(self, company: Company) -> None:
         """Publish the rules, gateway routes and alarms. Raises StartError."""
-        folders = {each: self.directory / "rules" / each for each in NAMESPACES}
+        folders = {
+            namespace_name: self.directory / "rules" / namespace_name
+            for namespace_name in NAMESPACES
+        }
         for number, (namespace, document) in enumerate(company.rule_documents()):
             folders[namespace].mkdir(parents=True, exist_ok=True)
             (folders[namespace] / f"{number}.yaml").write_text(json.dumps(document))
@@ -228,7 +233,7 @@ async def serving(installation: Installation) -> AsyncIterator[Installation]:
         await installation.until_whole()
         yield installation
     finally:
-        await asyncio.gather(*(each.end(signal.SIGTERM) for each in installation.servers))
+        await asyncio.gather(*(process.end(signal.SIGTERM) for process in installation.servers))
 
 
 @asynccontextmanager
@@ -246,17 +251,17 @@ async def our_nodes(
     ports = [{"nacos": port_pair(), **{e: free_port() for e in names}} for _ in range(count)]
     if processes > 1:
         flags = [*flags, f"--processes={processes}"]
-        for each in ports:
-            each["listen"] = free_port(PORT_STEP * processes)
-            each["http"] = each["listen"] + 1
+        for port in ports:
+            port["listen"] = free_port(PORT_STEP * processes)
+            port["http"] = port["listen"] + 1
     with security.secured(place.directory / "keys"):
         papers = security.papers()
         assert papers is not None, "`secured` provides them"
         shared = [f"--access-admin-token-hash={papers.token_hash}"]
         if has_tls := has_tls or count > 1:
             shared = security.node_flags(clustered=count > 1)
-        seeds = [f"{HOST}:{each['listen']}" for each in ports[:_CANDIDATES]]
-        candidates = ",".join(f"{number}@{each}" for number, each in enumerate(seeds, 1))
+        seeds = [f"{HOST}:{port['listen']}" for port in ports[:_CANDIDATES]]
+        candidates = ",".join(f"{number}@{seed}" for number, seed in enumerate(seeds, 1))
         servers = []
         for number, own in enumerate(ports, 1):
             argv = [*COMMAND, "server", "--data-dir=data", f"--node-id={number}", *shared, *flags]
@@ -295,7 +300,7 @@ async def our_collector(
     if release:
         argv.append(f"PYTHONPATH={installed_release(release)}")
     argv += [*COMMAND, "telemetry", f"--server={installation.addresses('listen')}", "--dir=data"]
-    argv += [f"--{each}-port={free_port()}" for each in ("http", "grpc")]
+    argv += [f"--{protocol}-port={free_port()}" for protocol in ("http", "grpc")]
     if (ca := installation.ca) is not None:
         argv += [f"--tls-ca={ca}", f"--tls-cert={ca.with_name('node.pem')}"]
         argv.append(f"--tls-key={ca.with_name('node.key')}")

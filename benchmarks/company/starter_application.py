@@ -58,8 +58,10 @@ class Application:
         self._instances = f"services/default/{self._service}/instances/"
         self._path = f"{self._instances}{program.host}%3A{PORT}"
         self._features = sorted(_FEATURES)
-        self._tags = dict.fromkeys([self._service, *(each.name for each in program.callees)], "")
-        self._healthy: dict[str, set[str]] = {each.name: set() for each in program.callees}
+        self._tags = dict.fromkeys(
+            [self._service, *(callee.name for callee in program.callees)], ""
+        )
+        self._healthy: dict[str, set[str]] = {callee.name: set() for callee in program.callees}
         self._items = dict.fromkeys(program.items, ("", 0))
         self._short = set(self._healthy)
         self._awaited: set[Part] = set()
@@ -113,25 +115,27 @@ class Application:
 
     def apply_services(self, services: list[Any]) -> None:
         """Apply whole lists and deltas. Raises LoadError for a problem or a misplaced delta."""
-        for each in services:
-            name = each["service"]
-            if each["problem"]:
-                raise LoadError(f"cannot follow {name}: {each['problem']}")
-            if each.get("since", "") not in ("", self._tags[name]):
+        for service in services:
+            name = service["service"]
+            if service["problem"]:
+                raise LoadError(f"cannot follow {name}: {service['problem']}")
+            if service.get("since", "") not in ("", self._tags[name]):
                 raise LoadError(f"a delta of {name} is not based on the applied list")
-            self._tags[name] = each["tag"]
-            if each["own"]:
+            self._tags[name] = service["tag"]
+            if service["own"]:
                 self.has_own_rules.set()
             else:
-                self._apply_list(name, each)
+                self._apply_list(name, service)
         if all(self._tags.values()):
             self.confirm("services")
 
     def _apply_list(self, name: str, sent: Any) -> None:
         fleet, healthy = self._fleet, self._healthy[name]
-        added = {each["id"] for each in sent["instances"] if each["healthy"]}
+        added = {instance["id"] for instance in sent["instances"] if instance["healthy"]}
         if sent.get("since"):
-            unhealthy = (each["id"] for each in sent["instances"] if not each["healthy"])
+            unhealthy = (
+                instance["id"] for instance in sent["instances"] if not instance["healthy"]
+            )
             lost = healthy.intersection([*sent["removed"], *unhealthy])
         else:
             lost = healthy - added
@@ -149,11 +153,11 @@ class Application:
 
     def apply_items(self, items: list[Any]) -> None:
         """Use the items of an answer at once. Raises LoadError for a problem."""
-        for each in items:
-            if each.get("problem"):
-                raise LoadError(f"cannot read {each['name']}: {each['problem']}")
-            self._fleet.items_read += each["version"] != self._items[each["name"]][1]
-            self._items[each["name"]] = each["tag"], each["version"]
+        for item in items:
+            if item.get("problem"):
+                raise LoadError(f"cannot read {item['name']}: {item['problem']}")
+            self._fleet.items_read += item["version"] != self._items[item["name"]][1]
+            self._items[item["name"]] = item["tag"], item["version"]
         self.confirm("items")
 
     async def import_items(self, nodes: NodeRequests, id_: str) -> None:

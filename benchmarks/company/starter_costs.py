@@ -122,7 +122,7 @@ class _RunningCompany:
 
     async def addition_delays_s(self, registry: Registry) -> list[float]:
         """Add an instance to some services; return the time from each request to each caller."""
-        callers = Counter(callee for it in self.programs for callee in it.callees)
+        callers = Counter(callee for program in self.programs for callee in program.callees)
         called = [service for service in callers if service.namespace == registry.namespace]
         delays_s, grown_s = list[float](), self.fleet.grown_s
         for service in random.Random(1).sample(called, min(_ADDITIONS, len(called))):
@@ -137,7 +137,7 @@ class _RunningCompany:
 
     def losses(self) -> int:
         """Return how often a running instance was lost in the whole run, in any way."""
-        return self.fleet.losses.total() + sum(each.losses.total() for each in self.run.results)
+        return self.fleet.losses.total() + sum(result.losses.total() for result in self.run.results)
 
 
 async def _confirmed(event: Awaitable[None]) -> None:
@@ -295,7 +295,7 @@ def main() -> int:
         print(f"\n{report.text(report.Report([machine], [], rows))}")
     if asked.json is not None:
         report.write_json(rows, [], asked.json)
-    return int(not all(each.met for each in rows))
+    return int(not all(result.met for result in rows))
 
 
 if __name__ == "__main__":

@@ -95,7 +95,9 @@ class Reporter:
         answer = await self._nodes.send("GET", f"reporting/{self._program.service.name}")
         if answer is not None:
             self._tag = answer.get("tag", "")
-            ports = [each["port"] for each in answer["collectors"] if each["is_available"]]
+            ports = [
+                collector["port"] for collector in answer["collectors"] if collector["is_available"]
+            ]
             self._collector_port = ports[0] if ports else 0
 
     async def _report(self, time_ms: int) -> None:

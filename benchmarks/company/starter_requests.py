@@ -72,7 +72,7 @@ class ConnectionPool:
         return None
 
     def _expire(self, port: int, connection: HttpExchange) -> None:
-        self._idle[port] = [each for each in self._idle[port] if each[0] is not connection]
+        self._idle[port] = [entry for entry in self._idle[port] if entry[0] is not connection]
         connection.transport.close()
 
     def close_last(self, port: int) -> None:
@@ -139,7 +139,7 @@ class NodeRequests:
 
     def leave(self, nodes: set[int]) -> None:
         """Choose another node than these at random, if there is one."""
-        if others := [each for each in range(self._count) if each not in nodes]:
+        if others := [index for index in range(self._count) if index not in nodes]:
             self.current = random.choice(others)
 
     async def open_stream(self, node: int, path: str) -> bool:

@@ -80,8 +80,10 @@ async def spring_config(fleet: Fleet, program: CompanyProgram) -> None:
     base, names = f"/ns/{service.namespace}", f"{COMMON_ITEM.removesuffix('.yaml')},{service.name}"
 
     def watch_of(environment: bytes) -> bytes:
-        sources = (each["source"] for each in json.loads(environment)["propertySources"])
-        loaded = [json.loads(each[WATCH_PROPERTY]) for each in sources if WATCH_PROPERTY in each]
+        sources = (source["source"] for source in json.loads(environment)["propertySources"])
+        loaded = [
+            json.loads(source[WATCH_PROPERTY]) for source in sources if WATCH_PROPERTY in source
+        ]
         state = {"name": f"{service.name} ({program.host})", "loaded": loaded, "applied": loaded}
         return http_request("POST", f"{base}/ss-govern/watch", state)
 

@@ -77,9 +77,9 @@ class DiskWatch:
     def look(self) -> int:
         """Return the bytes of all files of whole records that have ever existed."""
         sizes = {}
-        for each in self._directory.rglob("*.duckdb*"):
-            if (size := _size_of(each)) and not each.name.startswith("metrics"):
-                sizes[each.name] = size
+        for path in self._directory.rglob("*.duckdb*"):
+            if (size := _size_of(path)) and not path.name.startswith("metrics"):
+                sizes[path.name] = size
         self.counts_bytes = sum(size for k, size in sizes.items() if k.startswith("counts"))
         self.most_bytes = max(self.most_bytes, sum(sizes.values()))
         self._sizes |= {k: size for k, size in sizes.items() if re.fullmatch(r"\d+\.duckdb", k)}
@@ -116,7 +116,7 @@ def _count_whole(directory: Path, failed: list[bytes]) -> int:
         records.maintain(int(time.time()), 72 * 3_600, 1 << 50)
         ids = "select trace_hi, trace_lo, span from"
         spans, logs = (
-            " union ".join(f"{ids} {each.alias}.{table}" for each in records.files.attached)
+            " union ".join(f"{ids} {file.alias}.{table}" for file in records.files.attached)
             for table in ("spans", "logs")
         )
         sql = (
@@ -125,7 +125,7 @@ def _count_whole(directory: Path, failed: list[bytes]) -> int:
         )
         with records.database.writing() as connection:
             whole = set(connection.execute(sql).fetchall())
-    return sum(trace_numbers(each.hex()) in whole for each in failed)
+    return sum(trace_numbers(trace_id.hex()) in whole for trace_id in failed)
 
 
 async def _measure(asked: argparse.Namespace, place: Place, cores: list[int]) -> bool:

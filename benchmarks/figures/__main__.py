@@ -74,7 +74,9 @@ def _run_step(name: str, jar: Path, folder: Path, run: StoredRun) -> None:
 
 
 def _measure(jar: Path, steps: list[str]) -> StoredRun:
-    needed = {program: it for program, (it, users) in _PACKAGES.items() if users & {*steps}}
+    needed = {
+        program: package for program, (package, users) in _PACKAGES.items() if users & {*steps}
+    }
     commands = " ".join(command for name in steps for command in PLAN["steps"][name])
     if missing := [package for program, package in needed.items() if not shutil.which(program)]:
         sys.exit(f"Install the peers first: apt-get install {' '.join(missing)}")

@@ -97,7 +97,7 @@ def _standing(ours: float, theirs: float, unit: Unit) -> Literal["ahead", "behin
 
 def steps_of(run: StoredRun) -> dict[str, dict[str, Figures]]:
     """Return the newest figures of each step."""
-    return {k: v for each in (run, *run.get("others", ())) for k, v in each["steps"].items()}
+    return {k: v for stored in (run, *run.get("others", ())) for k, v in stored["steps"].items()}
 
 
 def _cells(row: Row, run: StoredRun, language: Language) -> str:
@@ -127,7 +127,7 @@ def page_table(groups: list[Group], run: StoredRun, language: Language) -> Itera
         yield ""
         yield _OTHER[language].format(**other, names=", ".join(f"`{e}`" for e in other["steps"]))
     planned = dict.fromkeys(row["step"] for group in groups for row in group["row"])
-    if names := ", ".join(f"`{each}`" for each in planned if each not in measured):
+    if names := ", ".join(f"`{step_name}`" for step_name in planned if step_name not in measured):
         yield ""
         yield _UNMEASURED[language].format(names=names)
 
@@ -150,12 +150,12 @@ def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Ite
 
 def with_newest(run: StoredRun, newest: StoredRun) -> StoredRun:
     """Keep only each step's newest figures, under the run that has the most of them."""
-    runs = [each.copy() for each in (run, *run.get("others", ()))]
-    for each in runs:
-        each["steps"] = {k: v for k, v in each["steps"].items() if k not in newest["steps"]}
-        each.pop("others", None)
-    first, *others = sorted([*runs, newest.copy()], key=lambda each: -len(each["steps"]))
-    first["others"] = [each for each in others if each["steps"]]
+    runs = [stored.copy() for stored in (run, *run.get("others", ()))]
+    for stored in runs:
+        stored["steps"] = {k: v for k, v in stored["steps"].items() if k not in newest["steps"]}
+        stored.pop("others", None)
+    first, *others = sorted([*runs, newest.copy()], key=lambda stored: -len(stored["steps"]))
+    first["others"] = [stored for stored in others if stored["steps"]]
     return first
 
 

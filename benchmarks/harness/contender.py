@@ -99,8 +99,8 @@ def free_port(count: int = 1) -> int:
     while True:
         port = next(_ports)
         with contextlib.ExitStack() as probes, contextlib.suppress(OSError):
-            for each in range(port, port + count):
-                probes.enter_context(socket.socket()).bind((HOST, each))
+            for index in range(port, port + count):
+                probes.enter_context(socket.socket()).bind((HOST, index))
             return port
 
 

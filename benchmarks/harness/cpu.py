@@ -76,7 +76,7 @@ def process_cpu_s(pid: int) -> float:
 def scheduled_s(pid: int) -> float:
     """Return the time that a process's living threads have run, exact to the nanosecond."""
     threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
-    return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
+    return sum(int(path.read_text().split()[0]) for path in threads) / 1e9
 
 
 def exact_cpu_s(pid: int) -> float:
@@ -112,9 +112,9 @@ def core_times(core: int) -> CoreTimes:
 def _sum(times: Iterable[CoreTimes]) -> CoreTimes:
     every = list(times)
     return CoreTimes(
-        sum(each.busy_s for each in every),
-        sum(each.idle_s for each in every),
-        sum(each.waiting_s for each in every),
+        sum(core.busy_s for core in every),
+        sum(core.idle_s for core in every),
+        sum(core.waiting_s for core in every),
     )
 
 

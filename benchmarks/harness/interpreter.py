@@ -50,7 +50,7 @@ def maybe_switch(wanted: str, directory: Path) -> None:
 
 def _optimised() -> str | None:
     """Return the first PGO build that can load this interpreter's packages."""
-    installed = (shutil.which(f"python{_VERSION}", path=each) for each in os.get_exec_path())
+    installed = (shutil.which(f"python{_VERSION}", path=folder) for folder in os.get_exec_path())
     usable = (sysconfig.get_config_var("SOABI"), True)
     return next((p for p in (sys.executable, *installed) if p and _probe(p) == usable), None)
 

@@ -39,7 +39,9 @@ class Node:
         self.number = number
         self._place = place
         self.http_port = free_port()
-        self._options = [str(self.http_port) if each == HTTP_PORT else each for each in options]
+        self._options = [
+            str(self.http_port) if option == HTTP_PORT else option for option in options
+        ]
         self.address: Address = (HOST, free_port())
         self._process: subprocess.Popen[bytes] | None = None
 

@@ -24,6 +24,6 @@ def cpu_quota(pid: int, share: float) -> Iterator[None]:
         (group / "cgroup.procs").write_text(str(pid))
         yield
     finally:
-        for each in (group / "cgroup.procs").read_text().split():
-            (parent / "cgroup.procs").write_text(each)
+        for part in (group / "cgroup.procs").read_text().split():
+            (parent / "cgroup.procs").write_text(part)
         group.rmdir()

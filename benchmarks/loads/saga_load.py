@@ -40,7 +40,7 @@ async def _ours(place: Place, on_step: Callable[[], object]) -> AsyncIterator[Sa
         on_step()
 
     async def saga(saga_id: str) -> None:
-        outcome = await registry.saga(saga_id, [(each, PAYLOAD) for each in STEPS])
+        outcome = await registry.saga(saga_id, [(step, PAYLOAD) for step in STEPS])
         if outcome.state != "committed":
             raise LoadError(str(outcome))
 

@@ -101,7 +101,7 @@ async def _rate(clients: list[Client], mode: int, seconds: float) -> float:
     await asyncio.gather(*(keep_transferring(clients[n % len(clients)]) for n in range(_AT_ONCE)))
     rate = commits / (time.perf_counter() - began)
     # AT branches are confirmed after the response.
-    if mode == wire.TCC and sum(len(each.orders) for each in clients) < 2 * commits:
+    if mode == wire.TCC and sum(len(seata_client.orders) for seata_client in clients) < 2 * commits:
         raise LoadError("a commit was answered before its branches were confirmed")
     for client in clients:
         client.orders.clear()

@@ -75,13 +75,13 @@ def _copied(request: RecordedRequest, number: int) -> bytes:
     names = {"service.name": service, "host.name": f"pod-{number}"}
     names["service.instance.id"] = str(uuid.UUID(int=number))
     for resource in getattr(message, f"resource_{signal}"):
-        for each in resource.resource.attributes:
-            if each.key in names:
-                each.value.string_value = names[each.key]
+        for attribute in resource.resource.attributes:
+            if attribute.key in names:
+                attribute.value.string_value = names[attribute.key]
         for scope in getattr(resource, f"scope_{signal}") if items else ():
-            for each in getattr(scope, items):
-                each.trace_id = each.trace_id.translate(shift)
-                each.span_id = each.span_id.translate(shift)
+            for record in getattr(scope, items):
+                record.trace_id = record.trace_id.translate(shift)
+                record.span_id = record.span_id.translate(shift)
     return bytes(message.SerializeToString())
 
 
@@ -94,10 +94,10 @@ def fleet_of(
     """
     length_s = recorded[-1].at_s - began_s
     return sorted(
-        RecordedRequest(at_s, each.path, _copied(each, number), number)
+        RecordedRequest(at_s, request.path, _copied(request, number), number)
         for number in range(jvms)
-        for each in recorded
-        if (at_s := each.at_s - began_s - number * (length_s - seconds) / jvms) >= 0
+        for request in recorded
+        if (at_s := request.at_s - began_s - number * (length_s - seconds) / jvms) >= 0
         and at_s < seconds
     )
 
@@ -107,7 +107,7 @@ async def replay(requests: Sequence[RecordedRequest], port: int) -> None:
     with contextlib.ExitStack() as stack:
         exporters = {
             jvm: stack.enter_context(contextlib.closing(SpanExporter(port, f"127.1.0.{1 + jvm}")))
-            for jvm in {each.jvm for each in requests}
+            for jvm in {request.jvm for request in requests}
         }
         began_s = time.monotonic()
         async with asyncio.TaskGroup() as tasks:

@@ -113,7 +113,7 @@ def _write_spans(directory: Path, size: StoreSize, now_s: int) -> None:
         for commit in range(commits):
             time_s = now_s - (commits - commit) * size.span_hours * HOUR_S // commits
             heads = [(time_s * 10**6 + n, *_halves(commit * SPANS + n)) for n in range(SPANS)]
-            columns = [array("q", each) for each in zip(*heads, strict=True)]
+            columns = [array("q", column) for column in zip(*heads, strict=True)]
             for batch in batches:
                 _overwrite(batch, dict(zip((START, TRACE_HI, TRACE_LO), columns, strict=True)))
             records.maintain(time_s, _SETTINGS.records_hours * HOUR_S, _SETTINGS.disk_bytes)

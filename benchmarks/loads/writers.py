@@ -91,10 +91,10 @@ class Writer:
             for instance in await self._registry.get(self.service, group=GROUP, timeout=20.0)
         }
         return [
-            f"{self.service}/{each}: {number} acknowledged, {found.get(each, 'nothing')} found"
-            for each, number in dict(self.acked).items()
+            f"{self.service}/{key}: {number} acknowledged, {found.get(key, 'nothing')} found"
+            for key, number in dict(self.acked).items()
             # Concurrent writes can make the value newer, but never older.
-            if found.get(each, -1) < number
+            if found.get(key, -1) < number
         ]
 
 
@@ -150,7 +150,7 @@ class Writers:
 
     async def lost(self) -> list[str]:
         """Return the lost writes of all writers."""
-        return [each for writer in self.every for each in await writer.lost()]
+        return [loss for writer in self.every for loss in await writer.lost()]
 
 
 @contextlib.asynccontextmanager

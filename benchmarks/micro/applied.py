@@ -89,7 +89,7 @@ async def measure(pid: int, port: int, count: int, changes: int) -> None:
     beating.cancel()
     close_all([*listeners, writer])
     for name, values in (("last push, median s", delays), ("CPU per change, median s", cpu)):
-        silent, with_s = (statistics.median(values[each]) for each in (False, True))
+        silent, with_s = (statistics.median(values[is_on]) for is_on in (False, True))
         print(f"{name}: {silent:.4f} without, {with_s:.4f} with; ratio {with_s / silent:.3f}")
 
 
@@ -106,7 +106,7 @@ def _await_port(port: int) -> None:
 
 def main() -> None:
     """Start a node, measure, stop it."""
-    count, changes = (int(each) for each in (*sys.argv[1:], "5000", "60")[:2])
+    count, changes = (int(argument) for argument in (*sys.argv[1:], "5000", "60")[:2])
     port = free_port()
     with tempfile.TemporaryDirectory() as place:
         command = [sys.executable, "-m", "ssgovern.cli.main", "server", "--http-port", "0"]

@@ -115,10 +115,10 @@ def main() -> None:
     cases = _cases()
     best = dict.fromkeys(cases, float("inf"))
     for _ in range(ROUNDS):
-        for name, one in cases.items():
+        for name, case in cases.items():
             started = time.process_time()
             for _ in range(CALLS):
-                one()
+                case()
             best[name] = min(best[name], (time.process_time() - started) / CALLS)
     for name, seconds in best.items():
         print(f"{name:22} {seconds * 1e6:5.2f} us")

@@ -213,7 +213,7 @@ async def load(members: dict[NodeId, Member], count: int, services: int, depth: 
         name, number = f"service-{number}", number + 1
         primary = NODES[shard_of("default", "default", name) % len(NODES)]
         if len(own[primary]) < services:
-            own[primary].append([registration(name, each) for each in range(10)])
+            own[primary].append([registration(name, index) for index in range(10)])
     waiting = Counting()
     proposed = 0
     gc.collect()
@@ -222,9 +222,9 @@ async def load(members: dict[NodeId, Member], count: int, services: int, depth: 
     began = time.process_time()
     while proposed < count:
         for node, member in members.items():
-            for each in range(proposed // 3, proposed // 3 + depth):
-                instances = own[node][each % services]
-                shard, request = instances[each // services % len(instances)]
+            for index in range(proposed // 3, proposed // 3 + depth):
+                instances = own[node][index % services]
+                shard, request = instances[index // services % len(instances)]
                 member.log.propose(shard, request, waiting)
         proposed += depth * len(NODES)
         await settle(members, waiting, proposed)

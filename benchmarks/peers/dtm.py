@@ -74,12 +74,12 @@ async def serving(
         except asyncio.IncompleteReadError, ConnectionError:
             writer.close()
 
-    urls = [f"http://{HOST}:{steps_port}/{each}" for each in steps]
+    urls = [f"http://{HOST}:{steps_port}/{step}" for step in steps]
     request = {
         "trans_type": "saga",
         "wait_result": True,
         "request_timeout": 60,
-        "steps": [{"action": each, "compensate": f"{each}/undo"} for each in urls],
+        "steps": [{"action": url, "compensate": f"{url}/undo"} for url in urls],
         "payloads": [json.dumps(payload)] * len(urls),
     }
 

@@ -60,7 +60,7 @@ _TABLE = {
 }
 _POST_HTTP = b"\x83\x86"
 _REFERENCES = bytes(0x80 | 61 + number for number in range(len(_TABLE), 0, -1))
-_FIRST_CALL = _POST_HTTP + b"".join(_header(0x40, *each) for each in _TABLE.items())
+_FIRST_CALL = _POST_HTTP + b"".join(_header(0x40, *entry) for entry in _TABLE.items())
 _LATER_CALL = _POST_HTTP + _REFERENCES
 _PUSHES = _POST_HTTP + _header(0, b":path", b"/BiRequestStream/requestBiStream") + _REFERENCES[1:]
 

@@ -87,7 +87,7 @@ def _compared(what: str, values: Mapping[str, list[float]], unit: Unit) -> Resul
     cost = 1 - ratio if unit == "/s" else ratio - 1
     return Result(
         f"all protocols on and idle, {what}",
-        {name: figure_of(each, unit) for name, each in values.items()},
+        {name: figure_of(value, unit) for name, value in values.items()},
         wanted=f"at most {_COST_MAX * 100:.0f} % worse",
         met=cost <= _COST_MAX,
     )
@@ -95,7 +95,7 @@ def _compared(what: str, values: Mapping[str, list[float]], unit: Unit) -> Resul
 
 async def spring_clients(bench: Bench) -> list[Result]:
     """The SDK registers instances one by one, and three Spring Cloud services print their lists."""
-    if not all(_jar_of(each).exists() for each in _STARTERS):
+    if not all(_jar_of(candidate).exists() for candidate in _STARTERS):
         missing = NotMeasured("`make compat` builds the Spring Cloud services")
         return [Result("Spring Cloud sees a new instance", {OURS: missing})]
     ports = _protocol_ports()
@@ -113,7 +113,7 @@ async def spring_clients(bench: Bench) -> list[Result]:
             began_s = time.perf_counter()
             await registry.register("orders", host=HOST, port=port)
             printed = await asyncio.gather(*(_printed_at(p, port, within_s) for p in programs))
-            return [each - began_s for each in printed]
+            return [time_s - began_s for time_s in printed]
 
         await seconds_until_printed(_FIRST_PORT, _START_S_MAX)
         rounds = []

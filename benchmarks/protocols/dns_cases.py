@@ -24,7 +24,7 @@ class _QueryLoop(asyncio.DatagramProtocol):
 
     def __init__(self) -> None:
         header, question = struct.pack(">6H", 1, 0, 1, 0, 0, 0), struct.pack(">HH", SRV, INTERNET)
-        names = (wire_name(f"orders-{each}.default.default.ssg") for each in range(_SERVICES))
+        names = (wire_name(f"orders-{index}.default.default.ssg") for index in range(_SERVICES))
         self._queries = [header + name + question for name in names if name]
         self.transport: asyncio.DatagramTransport
         self.answered = self.wrong = 0
@@ -49,9 +49,9 @@ async def dns(bench: Bench) -> list[Result]:
         await process.until_serving(OurServer(process, port).open)
         async with ssgovern.connect(f"{HOST}:{port}") as registry:
             await registry.register_all(
-                (f"orders-{service}", ssgovern.Instance(f"i-{each}", f"10.0.0.{each + 1}", 8080))
+                (f"orders-{service}", ssgovern.Instance(f"i-{index}", f"10.0.0.{index + 1}", 8080))
                 for service in range(_SERVICES)
-                for each in range(_INSTANCES)
+                for index in range(_INSTANCES)
             )
             loop = asyncio.get_running_loop()
             _, load = await loop.create_datagram_endpoint(_QueryLoop, remote_addr=(HOST, dns_port))

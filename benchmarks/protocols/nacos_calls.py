@@ -50,8 +50,8 @@ def _ip(client: int) -> bytes:
 
 async def _all(work: Iterable[Coroutine[None, None, object]]) -> None:
     async with asyncio.TaskGroup() as tasks:
-        for each in work:
-            tasks.create_task(each)
+        for coroutine in work:
+            tasks.create_task(coroutine)
 
 
 class _Round:
@@ -94,7 +94,9 @@ class _Round:
         async def publish(connection: NacosConnection, writer: int, count: int) -> None:
             await connection.publish(self._items[writer], _content(1024, count + 1))
 
-        await self._saturate(_READ, b"config", lambda each, _, __: each.read(self._items[0]))
+        await self._saturate(
+            _READ, b"config", lambda connection, _, __: connection.read(self._items[0])
+        )
         await self._saturate(_PUBLISHED, b"config", publish)
         await self._saturate(_REGISTERED, b"naming", register)
 
@@ -148,7 +150,7 @@ async def _measure(bench: Bench, servers: dict[str, _Server]) -> list[Result]:
         rounds[name].append(await _play(bench, servers[name]))
     results = []
     for row in rounds[OURS][0]:
-        found = {name: figure_of([e[row] for e in each], "/s") for name, each in rounds.items()}
+        found = {name: figure_of([e[row] for e in runs], "/s") for name, runs in rounds.items()}
         ours, peer = found[OURS], found.get(_PEER)
         results.append(
             Result(

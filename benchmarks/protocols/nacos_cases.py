@@ -42,7 +42,7 @@ def _call(stream: int, path: bytes, type_: str, body: object, flags: int) -> byt
         b"te": b"trailers",
         b"user-agent": b"grpc-java-netty/1.64.2",
     }
-    block = b"".join(literal(*each) for each in headers.items())
+    block = b"".join(literal(*entry) for entry in headers.items())
     message = write_payload(type_, json.dumps(body).encode())
     head = http2.frame(http2.HEADERS, http2.END_HEADERS, stream, block)
     return head + http2.frame(http2.DATA, flags, stream, message)
@@ -127,8 +127,8 @@ async def registration_rates(
             await connect()
         cpu_s, begun_s = scheduled_s(server.pid), time.perf_counter()
         async with asyncio.TaskGroup() as tasks:
-            for stream, each in zip(streams, requests, strict=True):
-                tasks.create_task(_register(*stream, each, depth))
+            for stream, request in zip(streams, requests, strict=True):
+                tasks.create_task(_register(*stream, request, depth))
         spent_s, used_s = time.perf_counter() - begun_s, scheduled_s(server.pid) - cpu_s
         for _, writer in streams:
             writer.close()
@@ -148,7 +148,7 @@ async def nacos(bench: Bench) -> list[Result]:
         ]
         what = f"Nacos gRPC registrations, {_CONNECTIONS} connections, {depth} in flight each"
         for column, title in enumerate((what, f"{what}, for each second of the node's core")):
-            rates = sorted(each[column] for each in rounds)
+            rates = sorted(result[column] for result in rounds)
             rate = rates[len(rates) // 2]
             figure = Figure(rate, "/s", rates[0], rates[-1])
             wanted = f"≥ {_WANTED:,} /s"

@@ -66,9 +66,9 @@ async def _nacos(port: int, number: int, stack: AsyncExitStack) -> _Client:
     await naming.register(b"orders-%d" % (number % _SERVICES), b"127.1.%d.%d" % divmod(number, 256))
 
     async def follow() -> None:
-        await config.listen({b"item-%d" % each: b"" for each in _followed(number)[:5]})
-        for each in _followed(number):
-            await naming.subscribe(b"orders-%d" % each)
+        await config.listen({b"item-%d" % index: b"" for index in _followed(number)[:5]})
+        for index in _followed(number):
+            await naming.subscribe(b"orders-%d" % index)
 
     return _Client(follow)
 
@@ -111,8 +111,8 @@ async def _zookeeper(port: int, number: int, stack: AsyncExitStack) -> _Client:
     await session.ask(provider_of(number % _SERVICES, number))
 
     async def follow() -> None:
-        for each in _followed(number):
-            await session.ask(watch_of(folder_of(each)))
+        for index in _followed(number):
+            await session.ask(watch_of(folder_of(index)))
 
     return _Client(follow, lambda: session.ask(jute.PING), 10.0)
 
@@ -147,16 +147,16 @@ async def _costs(bench: Bench, name: str) -> list[Result]:
         empty_cpu, empty_bytes = await _cpu_share(node.pid, _EMPTY_S), resident_bytes(node.pid)
         for first in range(1, count, 50):
             numbers = range(first, min(first + 50, count))
-            clients += await asyncio.gather(*(start(port, each, stack) for each in numbers))
+            clients += await asyncio.gather(*(start(port, number, stack) for number in numbers))
         for first in range(0, count, 50):
-            await asyncio.gather(*(each.follow() for each in clients[first : first + 50]))
+            await asyncio.gather(*(client.follow() for client in clients[first : first + 50]))
         async with asyncio.TaskGroup() as tasks:
             beats = [tasks.create_task(_keep_beating(e, n / count)) for n, e in enumerate(clients)]
             await asyncio.sleep(_EMPTY_S)
             cpu = await _cpu_share(node.pid, _IDLE_S) - empty_cpu
             grown = resident_bytes(node.pid) - empty_bytes
-            for each in beats:
-                each.cancel()
+            for task in beats:
+                task.cancel()
     what = f"{name} port, {count:,} idle clients"
     return [
         Result(f"{what}: CPU per client and second", {OURS: Figure(cpu / count, "s")}),

@@ -227,7 +227,7 @@ async def _registrations(
     result = Result(f"{protocol.title()} registrations, {_SHAPE.connections} connections", figures)
     ratio = result.ratios().get("original")
     met = None if ratio is None else ratio >= 1.5
-    by_cpu = figures | {name: figure_of(each, "/s") for name, each in cpu_rates.items()}
+    by_cpu = figures | {name: figure_of(rate, "/s") for name, rate in cpu_rates.items()}
     return [
         Result(result.what, figures, wanted="≥ 1.5 × original", met=met),
         Result(f"{result.what}, by the server's CPU time", by_cpu),
@@ -253,15 +253,15 @@ async def blocking_queries(bench: Bench) -> list[Result]:
         for number in range(5 * bench.rounds):
             await writer.send(http_request("GET", "/v1/health/service/web"))
             query = http_request("GET", f"/v1/health/service/web?index={writer.index.decode()}")
-            woken = [each.send(query) for each in waiters]
+            woken = [waiter.send(query) for waiter in waiters]
             # The node gives no sign that a query waits.
             await asyncio.sleep(0.5)
-            if any(each.done() for each in woken):
+            if any(future.done() for future in woken):
                 raise LoadError("a blocking query returned without a change")
             written_at = await writer.send(to_consul(number, "web"))
-            delays.append(max([await each for each in woken]) - written_at)
-        for each in (writer, *waiters):
-            each.transport.abort()
+            delays.append(max([await future for future in woken]) - written_at)
+        for exchange in (writer, *waiters):
+            exchange.transport.abort()
     figure = figure_of(delays, "s")
     what = f"Consul: one change to {_WAITERS:,} blocking queries, last one answered"
     return [Result(what, {OURS: figure}, wanted="≤ 50 ms", met=figure.value <= 0.05)]
@@ -287,15 +287,15 @@ async def idle_queries(bench: Bench) -> list[Result]:
                 woken.append(waiters[-1].send(query))
             # The node gives no sign that a query waits.
             await asyncio.sleep(2.0)
-            if any(each.done() for each in woken):
+            if any(future.done() for future in woken):
                 raise LoadError("a blocking query returned without a change")
             grown.append(resident_bytes(node.pid) - before)
             await writer.send(to_consul(wave, "web"))
             await asyncio.gather(*woken)
-            for each in (writer, *waiters):
-                each.transport.abort()
+            for exchange in (writer, *waiters):
+                exchange.transport.abort()
     what = f"Consul: {count:,} idle blocking queries, growth of resident memory"
-    note = "in each wave: " + ", ".join(f"{each / 1e6:.0f} MB" for each in grown)
+    note = "in each wave: " + ", ".join(f"{size_bytes / 1e6:.0f} MB" for size_bytes in grown)
     return [Result(what, {OURS: Figure(max(grown), "bytes")}, notes=[note])]
 
 

@@ -120,7 +120,7 @@ async def _rates(port: int, pid: int) -> tuple[float, float]:
     cpu_s, began = scheduled_s(pid), time.perf_counter()
     await asyncio.gather(*map(provide_all, range(_SESSIONS)))
     seconds, cpu_s = time.perf_counter() - began, scheduled_s(pid) - cpu_s
-    await asyncio.gather(*(each.close() for each in sessions))
+    await asyncio.gather(*(session.close() for session in sessions))
     return _SESSIONS * _INTERFACES / seconds, _SESSIONS * _INTERFACES / cpu_s
 
 
@@ -129,7 +129,7 @@ async def _delays(port: int, pid: int, changes: int) -> list[tuple[float, float]
     watch = watch_of(folder_of(0))
     provider, delays = await ZooKeeperSession.open(port), []
     watchers = [await ZooKeeperSession.open(port, number) for number in range(_WATCHERS)]
-    await asyncio.gather(*(each.ask(watch) for each in watchers))
+    await asyncio.gather(*(watcher.ask(watch) for watcher in watchers))
 
     async def follow(watcher: ZooKeeperSession) -> None:
         await watcher.receive()
@@ -139,7 +139,7 @@ async def _delays(port: int, pid: int, changes: int) -> list[tuple[float, float]
         cpu_s, began = scheduled_s(pid), time.perf_counter()
         await asyncio.gather(provider.ask(provider_of(0, host)), *map(follow, watchers))
         delays.append((time.perf_counter() - began, scheduled_s(pid) - cpu_s))
-    await asyncio.gather(*(each.close() for each in (provider, *watchers)))
+    await asyncio.gather(*(session.close() for session in (provider, *watchers)))
     return delays
 
 
@@ -150,7 +150,7 @@ def _rows(
     rows = []
     for column, title in enumerate((what, f"{what}, by the server's CPU time")):
         figures: dict[str, Figure | NotMeasured] = {
-            name: figure_of([each[column] for each in values], unit)
+            name: figure_of([value[column] for value in values], unit)
             for name, values in series.items()
         }
         if absent:

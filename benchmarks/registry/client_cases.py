@@ -146,13 +146,15 @@ async def idle_with_tls(bench: Bench) -> list[Result]:
         costs = {OURS: await started("secured"), "plain": plain}
         await asyncio.sleep(window_s)
         for _ in range(bench.rounds):
-            shares = await asyncio.gather(*(each.shares(window_s) for each in costs.values()))
+            shares = await asyncio.gather(
+                *(idle_cost.shares(window_s) for idle_cost in costs.values())
+            )
             for cost, measured in zip(costs.values(), shares, strict=True):
                 cost.rounds.append(measured)
     return [
         Result(
             f"{NODES} nodes with TLS: processor time per idle client and second",
-            {name: each.figure for name, each in costs.items()},
+            {name: idle_cost.figure for name, idle_cost in costs.items()},
             wanted="≤ 2 × plain",
             met=costs[OURS].figure.value <= 2 * plain.figure.value,
         )
@@ -225,7 +227,7 @@ async def _measure_together(bench: Bench, few: IdleCost, many: IdleCost) -> str:
         for cost, empty_bytes, empty_sessions in empty:
             cost.grown_bytes = _resident(cost.loaded) - empty_bytes
             cost.connections = await _sessions(cost.loaded) - empty_sessions
-            left = sum(each.instances for each in await cost.loaded.registry.services())
+            left = sum(service.instances for service in await cost.loaded.registry.services())
             if left != cost.clients:
                 raise LoadError(f"{cost.clients} clients registered, but {left} instances are left")
     return (

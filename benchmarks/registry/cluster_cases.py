@@ -43,9 +43,9 @@ async def registrations(bench: Bench) -> list[Result]:
 async def spread(bench: Bench) -> list[Result]:
     """Each connection writes to many services, so that a batch spans many shards."""
     contenders = [
-        OurCluster(_SPREAD_SERVICES) if each.name == OURS else each
-        for each in bench.contenders
-        if each.name in (OURS, _ETCD)
+        OurCluster(_SPREAD_SERVICES) if contender.name == OURS else contender
+        for contender in bench.contenders
+        if contender.name in (OURS, _ETCD)
     ]
     missing = {name: why for name, why in bench.missing.items() if name == _ETCD}
     services = _SPREAD_SERVICES * LOADED.connections
@@ -104,7 +104,7 @@ async def failover(bench: Bench) -> list[Result]:
                     f" the controller; p50 {p50:.2f} s; {len(lost)} acknowledged writes lost;"
                     f" {some_errors(errors)}"
                 ),
-                *(f"lost: {each}" for each in lost[:5]),
+                *(f"lost: {name}" for name in lost[:5]),
                 *map(str, kills),
             ],
         )
@@ -197,7 +197,8 @@ async def clean(bench: Bench) -> list[Result]:
         lost = await writers.lost()
     lost_note = f"in all three: {len(lost)} acknowledged writes lost"
     return [
-        replace(each, met=each.met and not lost, notes=[*each.notes, lost_note]) for each in results
+        replace(result, met=result.met and not lost, notes=[*result.notes, lost_note])
+        for result in results
     ]
 
 

@@ -87,7 +87,7 @@ async def grow(bench: Bench) -> list[Result]:
                     f" {len(lost)} acknowledged writes and {max(missing, 0)} instances lost"
                 ),
                 f"primaries of shards held: {spread}",
-                *(f"lost: {each}" for each in lost[:5]),
+                *(f"lost: {name}" for name in lost[:5]),
             ],
         )
     ]

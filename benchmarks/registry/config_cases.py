@@ -94,7 +94,7 @@ class PublishedTo(OurServer):
         address = f"{self.address[0]}:{self.address[1]}"
         async with ssgovern.connect(address, namespace="prod", token=self.token) as registry:
             read = registry.configuration.get
-            held = sum([(await read(_item(each).service)).version for each in services])
+            held = sum([(await read(_item(service).service)).version for service in services])
         if held != acked:
             raise LoadError(f"the node acknowledged {acked} publishes and has {held} versions")
 
@@ -120,7 +120,7 @@ async def publishes(bench: Bench) -> list[Result]:
     ours = OurConfiguration(
         ["--access-admin-token-hash", f"{token.id}:{token.hash.hex()}"], token.text
     )
-    others = [each for each in bench.contenders if each.name == "etcd"]
+    others = [contender for contender in bench.contenders if contender.name == "etcd"]
     return [
         await registering(
             replace(

@@ -108,9 +108,9 @@ async def _measure(bench: Bench, pid: int, port: int, what: str, target: str) ->
     make = partial(_GetLoop, target, spent)
     clients = [await security.dial(make, HOST, port) for _ in range(_CONNECTIONS)]
     await asyncio.sleep(bench.timing.warm_up_s)
-    for each in clients:
-        if each.failed is not None:
-            raise LoadError(f"{target}: {each.failed!r}")
+    for loop in clients:
+        if loop.failed is not None:
+            raise LoadError(f"{target}: {loop.failed!r}")
     rates: list[float] = []
     late: list[float] = []
     for _ in range(bench.rounds):
@@ -120,9 +120,9 @@ async def _measure(bench: Bench, pid: int, port: int, what: str, target: str) ->
         used_s = process_cpu_s(pid) - cpu_s
         rates.append(len(spent) / used_s)
         late.append(percentile(sorted(spent), 0.99))
-    for each in clients:
-        assert each.transport is not None
-        each.transport.abort()
+    for loop in clients:
+        assert loop.transport is not None
+        loop.transport.abort()
     rates.sort()
     late.sort()
     rate, p99 = rates[len(rates) // 2], late[len(late) // 2]

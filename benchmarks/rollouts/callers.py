@@ -59,8 +59,8 @@ class CallerTraffic:
         """Return ten seconds of calls by caller and version. `broken` hits the first caller."""
         drawn = {}
         for number, (rate, spells) in enumerate(zip(self._rates, self._spells, strict=True)):
-            now = [each for each in spells if each.from_s <= start_s < each.until_s]
-            own, usual = sum(each.failing for each in now), 0.001 + (0 if number else broken)
+            now = [spell for spell in spells if spell.from_s <= start_s < spell.until_s]
+            own, usual = sum(spell.failing for spell in now), 0.001 + (0 if number else broken)
             versions = {"a": (1.0, own)}
             if now and self._trouble == "deploying":
                 share = min(1.0, (start_s - now[0].from_s) / 60)
@@ -70,4 +70,4 @@ class CallerTraffic:
                 for version, (share, failing) in versions.items()
                 if (calls := self._binomial(10**6, rate * share / 1e5))
             }
-        return {name: each for name, each in drawn.items() if each}
+        return {name: counts for name, counts in drawn.items() if counts}

@@ -119,14 +119,14 @@ GOOD |= {
     "a cold cache of 500 keys": Setting(keys=500),
     "a cold cache on a route": Setting(keys=50, part=0.3, routes=20, instances=1),
     **{f"a cold cache of {keys} keys in 30 %": Setting(keys=keys, part=0.3) for keys in (50, 150)},
-    **{f"a {each} grows in the heap": Setting(heap=each) for each in ("cache", "slow cache")},
+    **{f"a {kind} grows in the heap": Setting(heap=kind) for kind in ("cache", "slow cache")},
     **_CALLERS,
 }
 _WAYS = ("4xx", "3xx", "dependencies", "error-logs", "ejected", "silent")
 BAD = {
     "fails every call": Setting(failing=1.0),
-    **{f"always {each}": Setting(sign=each) for each in _WAYS},
-    **{f"always {each}, 1 old": Setting(sign=each, instances=1) for each in _WAYS},
+    **{f"always {way}": Setting(sign=way) for way in _WAYS},
+    **{f"always {way}, 1 old": Setting(sign=way, instances=1) for way in _WAYS},
     "fails 20 %": Setting(failing=0.2),
     "fails 5 %": Setting(failing=0.05),
     "fails 1 %": Setting(failing=0.01),
@@ -135,12 +135,12 @@ BAD = {
     "leaks until the heap is full": Setting(heap="leak"),
     "slow in 30 %": Setting(slow=0.3),
     "slow in 30 %, and cold": Setting(slow=0.3, keys=50),
-    **{f"breaks 1 of {name}": replace(each, breaks=1 / 3) for name, each in _CALLERS.items()},
+    **{f"breaks 1 of {name}": replace(caller, breaks=1 / 3) for name, caller in _CALLERS.items()},
     "7 % get 4xx, totals only": Setting(sign="4xx", part=0.07, instances=1),
     "40 % get 3xx, totals only": Setting(sign="3xx", part=0.4, instances=1),
     **{
-        f"a route of 1 %: {each}": Setting(sign=each, part=0.01, routes=20)
-        for each in ("failing", "4xx", "3xx", "slow", "gone")
+        f"a route of 1 %: {sign}": Setting(sign=sign, part=0.01, routes=20)
+        for sign in ("failing", "4xx", "3xx", "slow", "gone")
     },
 }
 
@@ -186,7 +186,7 @@ class Traffic:
     @property
     def widest(self) -> float:
         """The largest share that the new version has had."""
-        return max(each[1] for each in self._shares)
+        return max(share[1] for share in self._shares)
 
     def _missed(self, calls: int) -> float:
         """Fill the new instances' caches; return the share of these calls that missed them."""
@@ -200,7 +200,7 @@ class Traffic:
         """Return the routes. If only a part of the calls is broken, the first route has it."""
         setting, rng = self._setting, self._rng
         broken = [Route(setting.part, refused=0.0)] if setting.part < 1 else []
-        left = 1 - sum(each.weight for each in broken)
+        left = 1 - sum(route.weight for route in broken)
         if setting.routes <= 1:
             return [*broken, Route(left, refused=0.0 if broken else 0.02)]
         whole = sum(1 / rank for rank in range(1, setting.routes + 1))
@@ -221,7 +221,7 @@ class Traffic:
         if self.new_instances:
             self.heap.run(start_s, self._shares[-1][1] * self.instances / self.new_instances)
         drawn: dict[str, tuple[list[Calls], list[Calls]]] = {}
-        ends_s = [each[0] for each in self._shares[1:]] + [math.inf]
+        ends_s = [entry[0] for entry in self._shares[1:]] + [math.inf]
         for (from_s, share, is_reversed), to_s in zip(self._shares, ends_s, strict=True):
             if (seconds := min(to_s, start_s + 10) - max(from_s, start_s)) > 0:
                 is_user_new = (self._user if is_reversed else 1 - self._user) < share
@@ -232,12 +232,14 @@ class Traffic:
                         drawn.setdefault(name, ([], []))[side].append(calls)
         timers_s = self._timers_s[: self.new_instances], self._timers_s[self.instances :]
         if self._setting.scanner and self._outage[0] <= start_s < self._outage[1]:
-            for some, each in zip(drawn.setdefault("unknown", ([], [])), timers_s, strict=True):
-                scans = 20 * len(each)
+            for some, timer_s in zip(drawn.setdefault("unknown", ([], [])), timers_s, strict=True):
+                scans = 20 * len(timer_s)
                 some.append(Calls(scans, 0, {1.0: scans}, {"4xx": scans}))
         new, old = (
-            self._with_errors(_sum([e for both in drawn.values() for e in both[n]]), start_s, each)
-            for n, each in enumerate(timers_s)
+            self._with_errors(
+                _sum([e for both in drawn.values() for e in both[n]]), start_s, timer_s
+            )
+            for n, timer_s in enumerate(timers_s)
         )
         routes = {name: RouteCalls(name, _sum(e[0]), _sum(e[1])) for name, e in drawn.items()}
         is_counted = self._setting.routes and self._setting.sign not in ("silent", "ejected")
@@ -352,10 +354,10 @@ def ours(traffic: Traffic) -> Ending:
         state="proposed",
     )
     machine.begin(rollout, now_ms, "")
-    drawn = [traffic.interval(each) for each in range(_START_S - 600, _START_S, 10)]
+    drawn = [traffic.interval(index) for index in range(_START_S - 600, _START_S, 10)]
     all_traffic_s, has_told = math.inf, False
     before = baseline.before_change(drawn, is_all=True)
-    of_callers = [traffic.of_callers(each) for each in range(_START_S - 600, _START_S, 10)]
+    of_callers = [traffic.of_callers(index) for index in range(_START_S - 600, _START_S, 10)]
     rollout.caller_watch = callers.frozen(of_callers)
     for start_s in range(_START_S, _LONGEST_S, 10):
         state = None
@@ -425,7 +427,7 @@ def fixed(traffic: Traffic) -> Ending:
         traffic.steer(now_s - _APPLIED_S, share)
         passes = 0
         while passes < 2:
-            minute = [traffic.interval(each).new for each in range(now_s, now_s + 60, 10)]
+            minute = [traffic.interval(index).new for index in range(now_s, now_s + 60, 10)]
             now_s += 60
             calls, failed = sum(e.total for e in minute), sum(e.failed for e in minute)
             is_miss = not calls or failed > 0.01 * calls
@@ -446,22 +448,22 @@ def cell(
     setting = replace(setting, routes=setting.routes or routes)
     for judge in (deployed,) if is_deployed else judges:
         traffics = [Traffic(setting, rate, f"{name} {rate} {n}") for n in range(runs)]
-        endings = [judge(each) for each in traffics]
-        withdrawals_s = sorted(each.first_withdrawal_s + _APPLIED_S for each in traffics)
+        endings = [judge(traffic) for traffic in traffics]
+        withdrawals_s = sorted(traffic.first_withdrawal_s + _APPLIED_S for traffic in traffics)
         found[judge.__name__] = {
-            "rolled_back": sum(each.is_rolled_back for each in endings) / runs,
+            "rolled_back": sum(ending.is_rolled_back for ending in endings) / runs,
             "stopped_early": sum(e.is_rolled_back and e.all_traffic_s == math.inf for e in endings)
             / runs,
             "before_full": sum(e.started_s + e.first_withdrawal_s < e.heap.full_s for e in traffics)
             / runs,
-            "widest": statistics.median(each.widest for each in traffics),
-            "told": sum(each.has_told for each in endings) / runs,
-            "stalled": sum(each.is_stalled for each in endings) / runs,
-            "withdrawn": sum(each < math.inf for each in withdrawals_s) / runs,
+            "widest": statistics.median(traffic.widest for traffic in traffics),
+            "told": sum(ending.has_told for ending in endings) / runs,
+            "stalled": sum(ending.is_stalled for ending in endings) / runs,
+            "withdrawn": sum(withdrawal_s < math.inf for withdrawal_s in withdrawals_s) / runs,
             "median_s": withdrawals_s[runs // 2],
             "p95_s": withdrawals_s[math.ceil(0.95 * runs) - 1],
-            "harmed": statistics.median(each.harmed for each in traffics),
-            "all_traffic_s": statistics.median(each.all_traffic_s for each in endings),
+            "harmed": statistics.median(traffic.harmed for traffic in traffics),
+            "all_traffic_s": statistics.median(ending.all_traffic_s for ending in endings),
         }
     return found
 
@@ -512,7 +514,7 @@ def main() -> None:
             if arguments.json:
                 print(json.dumps({"setting": name, "rate": rate, **found}))
             else:
-                texts = (f"{judge} {_text(name, each):40}" for judge, each in found.items())
+                texts = (f"{judge} {_text(name, result):40}" for judge, result in found.items())
                 print(f"{name:34}{rate:6g}/s ", *texts, flush=True)
 
 

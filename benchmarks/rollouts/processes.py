@@ -53,6 +53,6 @@ class Heap:
 
     def seen_at(self, now_ms: int) -> VersionProcesses:
         """Return the samples that a driver has read: those that are 40 s old."""
-        samples = [each for each in self._samples if each[0] <= now_ms - 40_000][-60:]
+        samples = [sample for sample in self._samples if sample[0] <= now_ms - 40_000][-60:]
         old = ProcessFigures("old", {"memory": [(0, self._base * _LIMIT_BYTES)]})
         return VersionProcesses([ProcessFigures("new", {"memory": samples}, _LIMIT_BYTES)], [old])

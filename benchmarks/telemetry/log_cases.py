@@ -56,7 +56,7 @@ def fill(directory: Path, lines: int) -> None:
             batch.logs.append((time_s * 10**6, 0, 0, 0, 0, ids[0], 9, "", "started", "{}"))
             records.maintain(time_s, settings.records_hours * 3_600, settings.disk_bytes)
             records.write([batch], time_s)
-            start, stop = (each * lines // commits for each in (commit, commit + 1))
+            start, stop = (number * lines // commits for number in (commit, commit + 1))
             values = {"first_us": first_s * 10**6, "gap_us": 86_000 * 10**6 // lines}
             with records.database.writing() as connection:
                 connection.execute(_LINES, values | {"emitters": ids, "start": start, "stop": stop})

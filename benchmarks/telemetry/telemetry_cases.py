@@ -173,7 +173,7 @@ async def _heaviest_page(watched: _Watched, since: str) -> Result:
             raise LoadError(f"/telemetry{path} does not show its data")
         links = set(re.findall(r'"(/static/[^"#]+)', page.decode()))
         files = [await exchange(watched.http_port, f"GET {link} HTTP/1.1") for link in links]
-        sizes.append(sum(len(gzip.compress(each, 6)) for each in (page, *files)))
+        sizes.append(sum(len(gzip.compress(body, 6)) for body in (page, *files)))
     what, figure = "telemetry: the heaviest page, compressed", Figure(max(sizes), "bytes")
     return Result(what, {OURS: figure}, "≤ 300 KB", figure.value <= _PAGE_BYTES_MAX)
 
@@ -245,7 +245,7 @@ async def _registering(server: OurServer) -> AsyncIterator[Tally]:
 async def _run_beside(bench: Bench, first: int) -> dict[Neighbour, _Slices]:
     """Load a fresh node while its neighbours take turns, each once in every position."""
     bench.say(f"run {first + 1}")
-    run, count = {each: _Slices() for each in _NEIGHBOURS}, len(_NEIGHBOURS)
+    run, count = {name: _Slices() for name in _NEIGHBOURS}, len(_NEIGHBOURS)
     turns = range(first, first + (1 if bench.quick else count))
     order = [_NEIGHBOURS[(turn + place) % count] for turn in turns for place in range(count)]
     async with (
@@ -290,12 +290,12 @@ async def beside(bench: Bench) -> list[Result]:
     def shares(baseline: Neighbour) -> Figure:
         return figure_of([run["spans"].rate / run[baseline].rate for run in runs], "share")
 
-    arrived = median(lambda each: each.spans / each.seconds, "spans")
+    arrived = median(lambda slices: slices.spans / slices.seconds, "spans")
     notes = [f"{arrived:,.0f} spans/s arrived. Against an idle core, it is {shares('idle')}."]
     for neighbour in _NEIGHBOURS:
-        rate = median(lambda each: each.rate, neighbour)
-        each_us = 1e6 * median(lambda each: each.node_s / each.registrations, neighbour)
-        p99_ms = 1e3 * median(lambda each: percentile(sorted(each.latencies), 0.99), neighbour)
+        rate = median(lambda slices: slices.rate, neighbour)
+        each_us = 1e6 * median(lambda slices: slices.node_s / slices.registrations, neighbour)
+        p99_ms = 1e3 * median(lambda slices: percentile(sorted(slices.latencies), 0.99), neighbour)
         notes.append(f"{neighbour}: {rate:,.0f}/s, {each_us:.1f} µs each, p99 {p99_ms:.1f} ms.")
     what = "telemetry: registrations while spans arrive on another core, against a busy loop there"
     figure, is_valid = shares("loop"), arrived >= WANTED and not bench.is_shared

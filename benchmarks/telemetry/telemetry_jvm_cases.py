@@ -139,7 +139,7 @@ async def _relay(stack: contextlib.AsyncExitStack, site: _Site) -> Relay:
 
 
 def _used_s(sites: Mapping[str, _Site]) -> dict[str, float]:
-    return {name: process_cpu_s(each.pid) for name, each in sites.items()}
+    return {name: process_cpu_s(site.pid) for name, site in sites.items()}
 
 
 class _Measured(NamedTuple):
@@ -182,12 +182,12 @@ async def _with_jvms(bench: Bench, sites: Mapping[str, _Site], starter: Relay) -
         pids = dict(zip((_OFF, _WITH_AGENT, _WITH_STARTER), (e[0] for e in started), strict=True))
         warming, count = (500, 2_000) if bench.quick else (15_000, 60 * RATE)
         bench.say("warming them up")
-        await asyncio.gather(*(_requests(each, warming, 3 * RATE) for _, each in started))
-        await asyncio.gather(*(_requests(each, 10 * RATE, RATE) for _, each in started))
+        await asyncio.gather(*(_requests(app_port, warming, 3 * RATE) for _, app_port in started))
+        await asyncio.gather(*(_requests(app_port, 10 * RATE, RATE) for _, app_port in started))
         bench.say(f"measuring at {RATE} requests a second")
         began_s, before = time.monotonic(), _used_s(sites)
         jvms_s = {name: -_working_s(pid) for name, pid in pids.items()}
-        await asyncio.gather(*(_requests(each, count, RATE) for _, each in started))
+        await asyncio.gather(*(_requests(app_port, count, RATE) for _, app_port in started))
         measured = _Measured(
             began_s,
             time.monotonic() - began_s,
@@ -195,13 +195,13 @@ async def _with_jvms(bench: Bench, sites: Mapping[str, _Site], starter: Relay) -
             {name: used_s - before[name] for name, used_s in _used_s(sites).items()},
             {name: jvms_s[name] + _working_s(pid) for name, pid in pids.items()},
             {
-                name: [each for each in relay.recorded if each.at_s >= began_s]
+                name: [request for request in relay.recorded if request.at_s >= began_s]
                 for name, relay in ((_WITH_AGENT, agent), (_WITH_STARTER, starter))
             },
         )
         await asyncio.sleep(15)
     sent = 1 + warming + 10 * RATE + count
-    counted = {name: await each.served() for name, each in sites.items()}
+    counted = {name: await place.served() for name, place in sites.items()}
     if {counted[_WITH_AGENT], counted[_WITH_STARTER]} != {sent}:
         raise LoadError(f"of {sent:,} requests, the collectors counted {counted}")
     return measured
@@ -244,7 +244,7 @@ async def busy_jvms(bench: Bench) -> list[Result]:
             used_s = process_cpu_s(site.pid) - before_s - idle[name] * seconds
             in_fleet[name] = used_s / (_FLEETS[name] * rate * seconds)
     added = {name: (each_s - run.jvms_s[_OFF]) / requests for name, each_s in run.jvms_s.items()}
-    shares = ", ".join(f"{each:.1%}" for each in idle.values())
+    shares = ", ".join(f"{share:.1%}" for share in idle.values())
     return [
         _compared(
             "one JVM", alone, f"at {rate:.0f} requests/s, less the idle collectors' {shares}"
@@ -349,8 +349,8 @@ async def _lost_share(port: int, seconds: float) -> float:
                 else:
                     queued -= SPANS
                     await exporter.export(pieces)
-            for each in others:
-                each.cancel()
+            for task in others:
+                task.cancel()
     return dropped / made
 
 

@@ -43,7 +43,7 @@ async def _confirm(_order: pb.Order) -> pb.Answer:
 
 
 async def _unfinished(coordinator: Coordinator) -> int:
-    return sum(each.total for each in await coordinator.listings("list"))
+    return sum(listing.total for listing in await coordinator.listings("list"))
 
 
 async def open_transactions(bench: Bench) -> list[Result]:

@@ -158,7 +158,7 @@ async def _roll_out(
         await asyncio.sleep(3)
         process = process if process.poll() is None else start()
         found = await place.rollout(service)
-        shifts_ms = [each["time_ms"] for each in found["events"] if each["percent"] == 25]
+        shifts_ms = [event["time_ms"] for event in found["events"] if event["percent"] == 25]
         if found["waits_for"] == "winner":
             break
         outage.unlink(missing_ok=True)
@@ -198,13 +198,13 @@ async def _verdict(place: Place, service: str, earlier: str = "judging") -> str:
     while True:
         await asyncio.sleep(20)
         listed = await place.get(f"/api/v1/system-changes?service={service}&since=1h")
-        for each in listed.get("changes", ()):
-            if each["id"].endswith("#v2") and each["verdict"] not in ("", earlier):
-                print(f"{service}: {each['verdict_text']}", flush=True)
+        for change in listed.get("changes", ()):
+            if change["id"].endswith("#v2") and change["verdict"] not in ("", earlier):
+                print(f"{service}: {change['verdict_text']}", flush=True)
                 return (
                     "caller worse"
-                    if "but a caller" in each["verdict_text"]
-                    else str(each["verdict"])
+                    if "but a caller" in change["verdict_text"]
+                    else str(change["verdict"])
                 )
 
 
@@ -234,8 +234,8 @@ async def _worker(place: Place, release: Release) -> Ending:
     await asyncio.to_thread(stop, old)
     new = start("v2")
     verdict = await _verdict(place, release.name)
-    for each in (sender, new):
-        await asyncio.to_thread(stop, each)
+    for process in (sender, new):
+        await asyncio.to_thread(stop, process)
     failed = (place.folder / f"{release.name}.v2.log").read_text().count("raised unexpected")
     print(ending := Ending(release, verdict, [], 0, failed), flush=True)
     return ending
@@ -288,8 +288,8 @@ async def _python(place: Place, service: str, release: Release, users: Users) ->
             ending = Ending(release, await _verdict(place, service), [], 0, users.harmed)
         else:
             ending = await _roll_out(place, service, release, users, new, **plan)
-        for each in calling:
-            each.cancel()
+        for task in calling:
+            task.cancel()
     await asyncio.to_thread(stop, old)
     print(ending, flush=True)
     return ending
@@ -350,13 +350,15 @@ async def _spring(
     async with asyncio.TaskGroup() as tasks:
         calling = tasks.create_task(users.run())
         await asyncio.sleep(20)
-        for each in releases:
-            new = partial(start, each.name, *each.arguments)
-            plan = {} if each.name == "sql-200" else _QUICKLY | {"ready_s": 600}
+        for release in releases:
+            new = partial(start, release.name, *release.arguments)
+            plan = {} if release.name == "sql-200" else _QUICKLY | {"ready_s": 600}
             # Exceptions in a cold JVM are slow too, which would hide whether the SQL is noticed.
-            ignored = {"ignore": ["slow"] * (each.name == "sql-quiet")}
+            ignored = {"ignore": ["slow"] * (release.name == "sql-quiet")}
             endings.append(
-                await _roll_out(place, "spring", each, users, new, to=each.name, **plan, **ignored)
+                await _roll_out(
+                    place, "spring", release, users, new, to=release.name, **plan, **ignored
+                )
             )
             print(endings[-1], flush=True)
         calling.cancel()
@@ -373,8 +375,10 @@ def _build_spring() -> None:
 async def _front(front: str, only: str, folder: Path, gc: str) -> list[Ending]:
     """Run the releases behind the SDK, behind the gateway, or as Spring behind the gateway."""
     releases = [e for e in SPRING_RELEASES.get(front, RELEASES) if re.search(only, e.name)]
-    releases = [each for each in releases if (front, each.name) != ("sdk", "front-end")]
-    services = ["spring"] if front in ("spring", "traced") else [each.name for each in releases]
+    releases = [release for release in releases if (front, release.name) != ("sdk", "front-end")]
+    services = (
+        ["spring"] if front in ("spring", "traced") else [release.name for release in releases]
+    )
     services += [
         "shared-item-reader",
         *(f"{e}-caller" for e in services if e.startswith("caller-")),
@@ -438,7 +442,7 @@ def main() -> int:
         folder = Path(tempfile.mkdtemp(prefix="zoo"))
         print(f"==> zoo: {front}, in {folder}", flush=True)
         endings = asyncio.run(_front(front, arguments.only, folder, arguments.gc))
-        if all(each.is_expected for each in endings):
+        if all(ending.is_expected for ending in endings):
             shutil.rmtree(folder)
         else:
             is_expected = False

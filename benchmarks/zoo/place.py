@@ -106,8 +106,10 @@ class Place:
     async def runs(self, service: str, version: str | None = None, port: int = 0) -> bool:
         """Whether a healthy instance of a version, or at a port, is listed."""
         found = await self.get(f"{_API}/services/default/{service}")
-        healthy = (each for each in found.get("instances", ()) if each["healthy"])
-        return any(each["version"] == version or each["port"] == port for each in healthy)
+        healthy = (instance for instance in found.get("instances", ()) if instance["healthy"])
+        return any(
+            instance["version"] == version or instance["port"] == port for instance in healthy
+        )
 
 
 def stop(process: subprocess.Popen[bytes]) -> None:

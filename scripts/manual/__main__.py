@@ -59,8 +59,8 @@ def _project(tree: Tree) -> dict[str, object]:
             "font": False,
             "features": _FEATURES,
             "palette": [
-                {"media": f"(prefers-color-scheme: {name})", "scheme": each}
-                for name, each in schemes.items()
+                {"media": f"(prefers-color-scheme: {name})", "scheme": scheme}
+                for name, scheme in schemes.items()
             ],
         },
         "markdown_extensions": {
@@ -84,7 +84,7 @@ def _build(language: Language, generated: dict[str, str], folder: Path) -> None:
     print(f"==> site: {language.name}", flush=True)
     tree = Tree(language, generated)
     tree.write(folder / "docs")
-    lines = (f"{name} = {_toml(each)}\n" for name, each in _project(tree).items())
+    lines = (f"{name} = {_toml(value)}\n" for name, value in _project(tree).items())
     (folder / "zensical.toml").write_text(f"[project]\n{''.join(lines)}", "utf-8")
     subprocess.run([sys.executable, "-m", "zensical", "build", "--strict"], cwd=folder, check=True)
     add_index_entries(folder / "site", language)

@@ -25,7 +25,7 @@ class _Page(HTMLParser):
 def faults_of(site: Path) -> list[str]:
     """Return a line for each broken link, and for each file that is loaded from outside."""
     # The page for a missing page has absolute links.
-    pages = {each: _Page(each) for each in site.rglob("*.html") if each.name != "404.html"}
+    pages = {file: _Page(file) for file in site.rglob("*.html") if file.name != "404.html"}
     faults = []
     for path, page in pages.items():
         for tag, link in page.links:

@@ -44,17 +44,21 @@ def _exit_codes() -> str:
 
 
 def _options(context: click.Context) -> list[Row]:
-    options = (each for each in context.command.params if isinstance(each, click.Option))
-    records = (each.get_help_record(context) for each in options if each.name != "help")
-    return [(f"`{each[0]}`", plain(each[1])) for each in records if each]
+    options = (
+        parameter for parameter in context.command.params if isinstance(parameter, click.Option)
+    )
+    records = (option.get_help_record(context) for option in options if option.name != "help")
+    return [(f"`{record[0]}`", plain(record[1])) for record in records if record]
 
 
 def _prose(text: str) -> str:
     """Convert a help text, whose paragraphs that begin with a backspace are not wrapped."""
     paragraphs = filter(None, inspect.cleandoc(text).replace("\n\b", "\n\n\b").split("\n\n"))
     return "".join(
-        f"```text{each.lstrip()[1:]}\n```\n\n" if "\b" in each else f"{plain(each)}\n\n"
-        for each in paragraphs
+        f"```text{paragraph.lstrip()[1:]}\n```\n\n"
+        if "\b" in paragraph
+        else f"{plain(paragraph)}\n\n"
+        for paragraph in paragraphs
     )
 
 
@@ -70,18 +74,18 @@ def _name(context: click.Context) -> str:
 
 
 def _page(top: click.Context, shared: list[Row]) -> str:
-    options = {each: _options(each) for each in _with_subcommands(top)}
-    sharing = [each for each in options if set(shared) <= set(options[each])]
-    for each in sharing:
-        options[each] = [row for row in options[each] if row not in shared]
+    options = {subcommand: _options(subcommand) for subcommand in _with_subcommands(top)}
+    sharing = [option for option in options if set(shared) <= set(options[option])]
+    for context in sharing:
+        options[context] = [row for row in options[context] if row not in shared]
     remarks = _remarks_on_sharing(list(options), sharing)
     if _name(top) == "server":
         remarks[top] = "Every [setting](../settings.md) is an option too.\n\n"
-        options[top] = [each for each in options[top] if "default: " not in each[1]]
+        options[top] = [option for option in options[top] if "default: " not in option[1]]
     repeated = RepeatedRows(options.values(), _HEADS, "Common options")
     sections = (
-        _description(each) + remarks.get(each, "") + repeated.table_of(rows)
-        for each, rows in options.items()
+        _description(context) + remarks.get(context, "") + repeated.table_of(rows)
+        for context, rows in options.items()
     )
     return "".join(sections) + repeated.section()
 
@@ -90,8 +94,8 @@ def _remarks_on_sharing(
     contexts: list[click.Context], sharing: list[click.Context]
 ) -> dict[click.Context, str]:
     """Say which commands take the shared options: once at the top, if most of a page's do."""
-    commands = [each for each in contexts if not isinstance(each.command, click.Group)]
-    others = [f"`{_name(each)}`" for each in commands if each not in sharing]
+    commands = [context for context in contexts if not isinstance(context.command, click.Group)]
+    others = [f"`{_name(command)}`" for command in commands if command not in sharing]
     if len(commands) == 1 or len(others) >= len(sharing):
         return dict.fromkeys(sharing, f"It takes the {_SHARED}.\n\n")
     exceptions = f", except {', '.join(others)}" if others else ""

@@ -37,7 +37,9 @@ def pages() -> dict[str, str]:
     document: dict[str, Any] = openapi_document(OPERATIONS)
     topics: dict[str, list[Operation]] = {}
     for operation in OPERATIONS:
-        topic = next(name for name, each in _TOPICS.items() if re.search(each, operation.path))
+        topic = next(
+            name for name, pattern in _TOPICS.items() if re.search(pattern, operation.path)
+        )
         topics.setdefault(topic, []).append(operation)
     found, listed, schemas = {}, "", document["components"]["schemas"]
     named: set[str] = set()
@@ -59,7 +61,7 @@ def pages() -> dict[str, str]:
         found[f"reference/{page}"] = f"# {topic}\n\n{''.join(sections)}{repeated.section()}"
         rows = ((f"[{e.id}]({page}#{e.id.lower()})", _purpose(e)) for e in operations)
         listed += f"## {topic}\n\n{table(('Operation', 'Purpose'), rows)}"
-    bodies = "".join(_bodies({name: each for name, each in schemas.items() if name in named}))
+    bodies = "".join(_bodies({name: schema for name, schema in schemas.items() if name in named}))
     return found | {
         "reference/http/bodies.md": f"# Bodies\n\n{bodies}",
         "reference/http.md": listed,
@@ -98,12 +100,12 @@ def _description(operation: Operation, described: _Schema, messages: _Schema) ->
 def _parameters(described: _Schema) -> list[Row]:
     return [
         (
-            f"`{each['name']}`",
-            "header" if each["in"] == "header" else _type_of(each["schema"]),
-            _meaning(each["schema"] | each),
+            f"`{parameter['name']}`",
+            "header" if parameter["in"] == "header" else _type_of(parameter["schema"]),
+            _meaning(parameter["schema"] | parameter),
         )
-        for each in described["parameters"]
-        if each["in"] != "path"
+        for parameter in described["parameters"]
+        if parameter["in"] != "path"
     ]
 
 
@@ -114,17 +116,21 @@ def _bodies(schemas: Mapping[str, _Schema]) -> Iterator[str]:
         rows = fields[name]
         bases = [e for e in fields if len(fields[e]) >= _BASE_FIELDS_MIN and {*fields[e]} < {*rows}]
         if bases:
-            base = max(bases, key=lambda each: len(fields[each]))
+            base = max(bases, key=lambda base_name: len(fields[base_name]))
             yield f"It has the fields of [{base}](#{base.lower()}), and these:\n\n"
-            rows = [each for each in rows if each not in fields[base]]
+            rows = [row for row in rows if row not in fields[base]]
         yield table(("Field", "Type", "Meaning"), rows) or f"{_type_of(schema)}\n\n"
 
 
 def _fields(schema: _Schema) -> list[Row]:
     required = schema.get("required", ())
     return [
-        (f"`{name}`", _type_of(each) + ("" if name in required else ", optional"), _meaning(each))
-        for name, each in schema.get("properties", {}).items()
+        (
+            f"`{name}`",
+            _type_of(field_schema) + ("" if name in required else ", optional"),
+            _meaning(field_schema),
+        )
+        for name, field_schema in schema.get("properties", {}).items()
     ]
 
 
@@ -143,7 +149,7 @@ def _type_of(schema: _Schema) -> str:
     if several := schema.get("anyOf") or schema.get("oneOf"):
         return " or ".join(map(_type_of, several))
     if "enum" in schema:
-        return ", ".join(f"`{json.dumps(each)}`" for each in schema["enum"])
+        return ", ".join(f"`{json.dumps(value)}`" for value in schema["enum"])
     if isinstance(schema.get("items"), dict):
         return f"list of {_type_of(schema['items'])}"
     if isinstance(schema.get("additionalProperties"), dict):

@@ -54,5 +54,5 @@ def with_unit(name: str, value: float) -> str:
 
 
 def _in_largest_unit(value: float, units: tuple[tuple[int, str], ...]) -> str:
-    size, unit = next(each for each in units if value % each[0] == 0)
+    size, unit = next(entry for entry in units if value % entry[0] == 0)
     return f"{int(value // size):,} {unit}"

@@ -95,7 +95,7 @@ class Tree:
             below = self._pages_below(place)
             levels[-1].append({title: [{title: place}, *below] if below else place})
         pages = (str(e.relative_to(ROOT)) for e in (ROOT / contents).parent.rglob("*.md"))
-        if left_out := sorted(each for each in pages if _place_of(each) not in self._sources):
+        if left_out := sorted(page for page in pages if _place_of(page) not in self._sources):
             raise SystemExit(f"{contents} does not list {', '.join(left_out)}")
         return levels[0]
 
@@ -128,7 +128,7 @@ class Tree:
     def _read(self, source: str) -> str:
         path = ROOT / source
         if path.is_dir():
-            names = sorted(each.name for each in path.iterdir() if each.name[0] not in "._")
+            names = sorted(file.name for file in path.iterdir() if file.name[0] not in "._")
             lines = (
                 f"- [{e}]({path.name}/{e})" if e.endswith(".md") else f"- `{e}`" for e in names
             )
@@ -154,7 +154,9 @@ class Tree:
         target = posixpath.normpath(posixpath.join(posixpath.dirname(source), path))
         if target != source and _place_of(target) == place:
             other = CHINESE if self.language == ENGLISH else ENGLISH
-            here, there = (posixpath.join(each.folder, place) for each in (self.language, other))
+            here, there = (
+                posixpath.join(language.folder, place) for language in (self.language, other)
+            )
             return f'<a href="{_relative(there, here)[:-3]}.html">{found["text"]}</a>'
         there = self._add(target)
         # A translation has other anchors.

@@ -27,19 +27,21 @@ _TOPICS = {
 def pages() -> dict[str, str]:
     """Return a page for each topic and submodule, and the list of all names."""
     topics: dict[str, dict[str, str]] = {name: {} for name in _TOPICS}
-    for name, home in sorted(ssgovern._HOMES.items(), key=lambda each: each[0] != "connect"):
+    for name, home in sorted(ssgovern._HOMES.items(), key=lambda entry: entry[0] != "connect"):
         topic = next(title for title, starts in _TOPICS.items() if home.startswith(starts))
         topics[topic][name] = f"{home}.{name}"
     for name in ssgovern._MODULES:
         module = import_module(f"ssgovern.{name}")
-        topics[module.__name__] = {each: f"{module.__name__}.{each}" for each in module.__all__}
+        topics[module.__name__] = {
+            exported: f"{module.__name__}.{exported}" for exported in module.__all__
+        }
     found, rows = {}, []
     for topic, names in topics.items():
         page = f"python/{topic.lower().replace(' ', '-')}.md"
         is_module = topic.startswith("ssgovern.")
         head = f"::: {topic}\n    options:\n      members: false\n      show_root_heading: false\n"
         is_twin = topic == "ssgovern.blocking"
-        parts = (_twin(each) if is_twin else f"::: {each}\n" for each in names.values())
+        parts = (_twin(path) if is_twin else f"::: {path}\n" for path in names.values())
         found[f"reference/{page}"] = "\n".join([f"# {topic}\n", head * is_module, *parts])
         links = (f"[`{name}`]({page}#{path})" for name, path in names.items())
         rows.append((f"[{topic}]({page})", ", ".join(links)))

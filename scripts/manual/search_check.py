@@ -17,7 +17,7 @@ _RANK_MAX = 3
 
 def _queries(file: Path, language: Language) -> dict[str, list[str]]:
     """Return the right pages for each query. A query with Chinese characters is for that site."""
-    lines = [each for each in file.read_text("utf-8").splitlines() if each and each[0] != "#"]
+    lines = [line for line in file.read_text("utf-8").splitlines() if line and line[0] != "#"]
     pages = {query.strip(): names.split() for query, names, *_ in (e.split("|") for e in lines)}
     return {
         query: names
@@ -35,14 +35,16 @@ def misses(site: Path, file: Path, language: Language) -> Iterator[str]:
     results = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
     for (query, pages), locations in zip(queries.items(), results, strict=True):
         first = locations[:_RANK_MAX]
-        if not any(each.partition(".html")[0] in pages for each in first):
+        if not any(location.partition(".html")[0] in pages for location in first):
             yield f"{query!r} should find {' or '.join(pages)}, but finds {first or 'nothing'}"
 
 
 def main() -> None:
     """Check site/, with the queries of the file in the first argument if there is one."""
     file = Path(sys.argv[1]) if sys.argv[1:] else _HERE / "search_queries.txt"
-    if found := [each for one in (ENGLISH, CHINESE) for each in misses(ROOT / "site", file, one)]:
+    if found := [
+        miss for language in (ENGLISH, CHINESE) for miss in misses(ROOT / "site", file, language)
+    ]:
         sys.exit("\n".join([*found, "Improve the page's heading, or add to search_words.toml."]))
 
 

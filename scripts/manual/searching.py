@@ -27,7 +27,7 @@ def add_index_entries(site: Path, language: Language) -> None:
     """Add the entries of search_words.toml to the search index of one language's site."""
     file = site / "search.json"
     index = json.loads(file.read_text("utf-8"))
-    sections = {each["location"]: each for each in index["items"]}
+    sections = {item["location"]: item for item in index["items"]}
     words = tomllib.loads(Path(__file__).with_name("search_words.toml").read_text("utf-8"))
     for place, entry in words[language.code].items():
         page, mark, anchor = place.partition("#")

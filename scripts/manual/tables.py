@@ -24,7 +24,7 @@ def plain(text: str) -> str:
 def table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Return a table, or nothing if it has no rows."""
     escaped = ((cell.replace("|", "\\|") for cell in row) for row in rows)
-    lines = [f"| {' | '.join(each)} |\n" for each in escaped]
+    lines = [f"| {' | '.join(generator)} |\n" for generator in escaped]
     return f"| {' | '.join(heads)} |\n{'|---' * len(heads)}|\n{''.join(lines)}\n" if lines else ""
 
 
@@ -40,14 +40,14 @@ class RepeatedRows:
 
     def table_of(self, rows: Sequence[Row]) -> str:
         """Return a table of the other rows, and a sentence that names the repeated ones."""
-        own = [each for each in rows if self._by_name.get(each[0]) != each]
-        names = ", ".join(_bare_name(each[0]) for each in rows if each not in own)
+        own = [row for row in rows if self._by_name.get(row[0]) != row]
+        names = ", ".join(_bare_name(row[0]) for row in rows if row not in own)
         link = f"[{self._heading}](#{self._heading.lower().replace(' ', '-')})"
         return table(self._heads, own) + (f"{link}: {names}.\n\n" if names else "")
 
     def section(self) -> str:
         """Return the section that explains the repeated rows, or nothing if there are none."""
-        rows = sorted(self._by_name.values(), key=lambda each: _bare_name(each[0]).lower())
+        rows = sorted(self._by_name.values(), key=lambda row: _bare_name(row[0]).lower())
         return f"## {self._heading}\n\n{table(self._heads, rows)}" if rows else ""
 
 

@@ -22,7 +22,7 @@ def test_every_section_is_run() -> None:
     """A client cannot be added to a page without being added to the tests."""
     printed = {section for folder in PAGES for section in commands(folder)}
     others = {"Install", "Spring Cloud Gateway", "Dubbo", "Dubbo under rules", "Sentinel", "dig"}
-    assert printed == {each.section for each in EXAMPLES} | others
+    assert printed == {example.section for example in EXAMPLES} | others
 
 
 def test_every_link_leads_somewhere() -> None:

@@ -40,7 +40,7 @@ from support.waiting import wait_until
 from ssgovern import blocking
 
 NODES = (1, 2, 3)
-LIVING = {each.port for each in PRESENT}
+LIVING = {example.port for example in PRESENT}
 HAS_DUBBO = HAS_JAVA and ISOLATED
 HAS_GATEWAY = HAS_JAVA and shutil.which("curl") is not None
 
@@ -84,7 +84,7 @@ class Site:
     def assert_no_living_instance_was_missing(self) -> None:
         for example, program in self.programs.items():
             lists = map(ports_in, program.printed("orders")[self.lines_before[example] :])
-            assert not [LIVING - each for each in lists if not each >= LIVING], program.log
+            assert not [LIVING - ports for ports in lists if not ports >= LIVING], program.log
 
 
 def _addresses(ports: dict[str, dict[int, int]], *nodes: int) -> dict[str, str]:
@@ -114,7 +114,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         site = Site(cluster, ports, terminals, registry, {}, None)
         site.until_whole()
         registry.configuration.publish("orders.properties", "greeting=hello")
-        site.programs = {each: terminals.start(each.folder, each.section) for each in PRESENT}
+        site.programs = {
+            example: terminals.start(example.folder, example.section) for example in PRESENT
+        }
         until_all(instance_views(site.programs), LIVING, START_S_MAX)
         if HAS_GATEWAY:
             terminals.start("java", "Spring Cloud Gateway")
@@ -123,7 +125,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             terminals.start("java", "Dubbo", 0)
             consumer = site.consumer = terminals.start("java", "Dubbo", 1)
             until_all({"Dubbo": lambda: consumer.last("greeter")}, "hello world from port 8034")
-        site.lines_before = {each: len(p.printed("orders")) for each, p in site.programs.items()}
+        site.lines_before = {
+            example: len(p.printed("orders")) for example, p in site.programs.items()
+        }
         yield site
 
 
@@ -169,11 +173,13 @@ def test_clients_that_die_with_their_node_expire_and_the_others_stay(
     site: Site, measured: list[str]
 ) -> None:
     """Dead instances go within their protocols' times, while every old lease of the living ends."""
-    doomed = {each.port + 100: each for each in PRESENT if each.section in REMOVED_AFTER_S}
+    doomed = {
+        example.port + 100: example for example in PRESENT if example.section in REMOVED_AFTER_S
+    }
     node_1 = {**_addresses(site.ports, 1), "CONSUL_PORT": str(site.ports["consul"][1])}
     programs = [
-        site.terminals.start(each.folder, each.section, PORT=str(port), **node_1)
-        for port, each in doomed.items()
+        site.terminals.start(example.folder, example.section, PORT=str(port), **node_1)
+        for port, example in doomed.items()
     ]
     until_all(instance_views(site.programs), LIVING | set(doomed))
     site.cluster.nodes[1].kill()
@@ -182,8 +188,10 @@ def test_clients_that_die_with_their_node_expire_and_the_others_stay(
 
     with site.registry.subscribe("orders") as orders:
         is_listed = {
-            each.section: lambda port=port: any(one.port == port for one in orders.instances)
-            for port, each in doomed.items()
+            example.section: lambda port=port: any(
+                instance.port == port for instance in orders.instances
+            )
+            for port, example in doomed.items()
         }
         needed = until_all(is_listed, False, max(REMOVED_AFTER_S.values()))
     measured.append(as_table("A client killed with its node is removed after:", needed.items()))

@@ -34,22 +34,24 @@ def test_no_client_drops_a_running_instance_or_lists_a_dead_one(tmp_path: Path) 
         node = RestoredNode(process, f"--nacos-port={nacos}", f"--eureka-port={eureka}")
         with ssgovern.blocking.connect(process.address, timeout=START_S_MAX) as registry:
             registry.configuration.publish("orders.properties", "greeting=hello")
-        examples = [each for each in PRESENT if each.protocol in ("nacos", "eureka")]
+        examples = [example for example in PRESENT if example.protocol in ("nacos", "eureka")]
         programs = {e.section: terminals.start(e.folder, e.section) for e in examples}
-        own = {each.port for each in examples}
-        views = {name: lambda p=each: ports_in(p.last("orders")) for name, each in programs.items()}
+        own = {example.port for example in examples}
+        views = {
+            name: lambda p=program: ports_in(p.last("orders")) for name, program in programs.items()
+        }
         until_all(views, own, START_S_MAX)
         node.register("orders", *OLD)
         node.back_up()
         node.remove("orders", *OLD)
         node.register("orders", NEW)
         until_all(views, {*own, NEW})
-        printed = {name: len(each.printed("orders")) for name, each in programs.items()}
+        printed = {name: len(program.printed("orders")) for name, program in programs.items()}
 
         node.restore()
         time.sleep(LATE_S)
-        for name, each in programs.items():
-            lists = [ports_in(line) for line in each.printed("orders")[printed[name] :]]
+        for name, program in programs.items():
+            lists = [ports_in(line) for line in program.printed("orders")[printed[name] :]]
             assert all(listed == {*own, NEW} for listed in lists), (name, lists)
 
         node.register("orders", NEW, NEWEST)
@@ -68,10 +70,12 @@ def test_nacos_clients_recover_from_a_failed_subscription_and_registration(tmp_p
         node = RestoredNode(process, f"--nacos-port={nacos}")
         with ssgovern.blocking.connect(process.address, timeout=START_S_MAX) as registry:
             registry.configuration.publish("orders.properties", "greeting=hello")
-        examples = [each for each in PRESENT if each.protocol == "nacos"]
+        examples = [example for example in PRESENT if example.protocol == "nacos"]
         programs = {e.section: terminals.start(e.folder, e.section) for e in examples}
-        own = {each.port for each in examples}
-        views = {name: lambda p=each: ports_in(p.last("orders")) for name, each in programs.items()}
+        own = {example.port for example in examples}
+        views = {
+            name: lambda p=program: ports_in(p.last("orders")) for name, program in programs.items()
+        }
         until_all(views, own, START_S_MAX)
 
         process.kill()

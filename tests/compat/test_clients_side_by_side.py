@@ -34,7 +34,7 @@ from support.waiting import wait_until
 from ssgovern import blocking
 
 SDK_PORT = 8001
-ALL_PORTS = {SDK_PORT, *(each.port for each in PRESENT)}
+ALL_PORTS = {SDK_PORT, *(example.port for example in PRESENT)}
 needs_gateway = pytest.mark.skipif(
     not (HAS_JAVA and shutil.which("curl")), reason="needs a JDK, Maven and curl"
 )
@@ -51,7 +51,9 @@ class Floor:
     def views(self) -> dict[str, Callable[[], object]]:
         """Return every way to see the ports of the available instances."""
         views = instance_views(self.programs)
-        views["SDK"] = lambda: {each.port for each in self.registry.get("orders") if each.available}
+        views["SDK"] = lambda: {
+            instance.port for instance in self.registry.get("orders") if instance.available
+        }
         if HAS_DIG:
             views["dig"] = lambda: ports_in_dns(self.terminals, 8600)
         return views
@@ -74,7 +76,9 @@ def floor(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Floor]:
         wait_until(lambda: all(map(is_listening, ports)), node.log.read_text)
         done = terminals.run(*commands("")["Publish the configuration"])
         assert done.returncode == 0, done.stderr
-        programs = {each: terminals.start(each.folder, each.section) for each in PRESENT}
+        programs = {
+            example: terminals.start(example.folder, example.section) for example in PRESENT
+        }
         if HAS_JAVA:
             terminals.start("java", "Spring Cloud Gateway")
         with blocking.connect("127.0.0.1:7420", timeout=CHANGE_S_MAX) as registry:
@@ -95,21 +99,23 @@ def test_the_clients_read_the_configuration_at_startup(floor: Floor) -> None:
 @pytest.mark.skipif(not HAS_DIG, reason="needs dig")
 def test_the_dns_page_lists_every_instance(floor: Floor) -> None:
     """The page's three queries return the address and all ports."""
-    addresses, *services = (floor.terminals.run(each).stdout for each in commands("dns")["dig"])
+    addresses, *services = (
+        floor.terminals.run(command).stdout for command in commands("dns")["dig"]
+    )
     assert addresses == "127.0.0.1\n"
-    assert [srv_ports(each) for each in services] == [ALL_PORTS, ALL_PORTS]
+    assert [srv_ports(service) for service in services] == [ALL_PORTS, ALL_PORTS]
 
 
 @pytest.mark.parametrize("protocol", ["sdk", "eureka", "nacos", "consul"])
 def test_out_of_service_by_one_protocol_is_seen_by_all(floor: Floor, protocol: str) -> None:
     """Each protocol takes instances of all protocols out of service, and puts them back."""
-    ports = {SDK_PORT, *(each.port for each in PRESENT if each.folder == "python")}
-    targets = [each for each in floor.registry.get("orders") if each.port in ports]
+    ports = {SDK_PORT, *(example.port for example in PRESENT if example.folder == "python")}
+    targets = [instance for instance in floor.registry.get("orders") if instance.port in ports]
     assert len(targets) == len(ports)
     for enabled, wanted in ((False, ALL_PORTS - ports), (True, ALL_PORTS)):
         if protocol == "sdk":
-            for each in targets:
-                floor.registry.update("orders", each.id, enabled=enabled, any_owner=True)
+            for instance in targets:
+                floor.registry.update("orders", instance.id, enabled=enabled, any_owner=True)
         else:
             floor.operate(f"enable_by_{protocol}", *((enabled, t.id, t.port) for t in targets))
         until_all(floor.views(), wanted)
@@ -175,7 +181,7 @@ def test_a_dubbo_consumer_follows_its_provider(floor: Floor) -> None:
     provider, consumer = (floor.terminals.start("java", "Dubbo", block) for block in (0, 1))
     view = {"consumer": lambda: consumer.last("greeter")}
     until_all(view, "hello world from port 8034", START_S_MAX)
-    assert [each.port for each in floor.registry.get("greeter-provider")] == [8034]
+    assert [instance.port for instance in floor.registry.get("greeter-provider")] == [8034]
     mapping = floor.registry.configuration.get("example.Greeter", group="mapping")
     assert mapping.text == "greeter-provider"
     provider.interrupt()
@@ -188,6 +194,8 @@ def test_ctrl_c_deregisters_and_leaves_nothing_behind(floor: Floor) -> None:
     """Each program removes its instance before it exits, and none wrote to the home directory."""
     for program in floor.programs.values():
         program.interrupt()
-    until_all({each.section: lambda p=p: p.is_running for each, p in floor.programs.items()}, False)
-    assert [each.port for each in floor.registry.get("orders")] == [SDK_PORT]
+    until_all(
+        {example.section: lambda p=p: p.is_running for example, p in floor.programs.items()}, False
+    )
+    assert [instance.port for instance in floor.registry.get("orders")] == [SDK_PORT]
     assert not list(floor.terminals.home.rglob("*"))

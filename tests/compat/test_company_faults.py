@@ -62,9 +62,9 @@ class Company:
     def __init__(self, site: CompanySite) -> None:
         names = os.environ.get("PARTS", "").replace(",", " ").split()
         self.site = site
-        self.parts = [each(site) for each in PARTS if each.__name__ in names or not names]
+        self.parts = [part(site) for part in PARTS if part.__name__ in names or not names]
         assert len(self.parts) >= len(names), f"PARTS must be some of {PARTS}"
-        if any(isinstance(each, WITH_APPLICATIONS) for each in self.parts):
+        if any(isinstance(part, WITH_APPLICATIONS) for part in self.parts):
             start_applications(site)
 
     def do(self, *steps: str, at_once: int = len(PARTS)) -> None:
@@ -77,7 +77,7 @@ class Company:
 
         with ThreadPoolExecutor(at_once) as threads:
             runs = [threads.submit(run, part) for part in self.parts]
-        errors = [error for each in runs if (error := each.exception())]
+        errors = [error for future in runs if (error := future.exception())]
         if self.site.failures:
             errors.append(AssertionError("\n".join(self.site.failures[:20])))
         if errors:
@@ -101,8 +101,10 @@ def killed_collector(site: CompanySite, _repairs: ExitStack) -> None:
     """The node starts another collector by itself."""
     # `process_iter` tolerates another child that has just exited, unlike `Process.cmdline`.
     processes = psutil.process_iter(["ppid", "cmdline"], ad_value=())
-    children = (each for each in processes if each.info["ppid"] == site.cluster.nodes[1].pid)
-    [collector] = [each for each in children if "collector" in " ".join(each.info["cmdline"])]
+    children = (
+        process for process in processes if process.info["ppid"] == site.cluster.nodes[1].pid
+    )
+    [collector] = [child for child in children if "collector" in " ".join(child.info["cmdline"])]
     collector.kill()
 
 

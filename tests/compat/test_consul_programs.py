@@ -109,4 +109,4 @@ def test_opentofu_locks_saves_and_reads_its_state(consul: httpx.Client, tmp_path
         (tmp_path / "writer/terraform.tfvars").write_text(f'text = "{text}"')
         tofu("writer", "apply", "-auto-approve")
         assert tofu("reader", "output", "-raw", "text") == text
-    assert [each["Key"] for each in consul.get("kv/tf/?recurse").json()] == ["tf/state"]
+    assert [entry["Key"] for entry in consul.get("kv/tf/?recurse").json()] == ["tf/state"]

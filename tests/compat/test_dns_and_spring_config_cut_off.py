@@ -53,7 +53,7 @@ class Site:
         )
         wait_until(lambda: is_whole(3)(self.registry.cluster_status()), seconds=START_S_MAX)
         self.change("10.0.0.1")
-        (home / "resolv.conf").write_text("".join(f"nameserver {each}\n" for each in _NODES))
+        (home / "resolv.conf").write_text("".join(f"nameserver {address}\n" for address in _NODES))
         for node in _NODES:
             self.until_resolved(f"dig +short orders.ssg @{node}", "10.0.0.1")
 
@@ -128,7 +128,7 @@ def test_stub_resolvers_get_the_newest_answer_that_exists(tmp_path: Path, stack:
     # The first node cannot notice this, so only a resolver's return shows it.
     for number in (2, 3):
         site.cluster.nodes[number].kill()
-    assert [site.resolved(each) for each in commands] == ["10.0.0.1"] * 2
+    assert [site.resolved(command) for command in commands] == ["10.0.0.1"] * 2
 
     # Its peers now refuse connections, so it answers the first query of a new address.
     site.hosts.heal()
@@ -140,7 +140,7 @@ def test_stub_resolvers_get_the_newest_answer_that_exists(tmp_path: Path, stack:
 def test_dnsmasq_prefers_a_fit_node_by_default(tmp_path: Path, stack: ExitStack) -> None:
     """It asks all servers from time to time, and keeps the one that answers first."""
     site = Site(tmp_path, stack)
-    servers = " ".join(f"--server=/ssg/{each}" for each in _NODES)
+    servers = " ".join(f"--server=/ssg/{node}" for node in _NODES)
     site.start("dnsmasq", f"dnsmasq -d --conf-file=/dev/null --no-resolv --cache-size=0 {servers}")
     wait_until(lambda: is_listening(53))
 

@@ -44,8 +44,8 @@ def folder() -> Iterator[Path]:
     # pytest's directories are too long for sockets.
     with tempfile.TemporaryDirectory(prefix="page") as path:
         yield Path(path)
-        for each in Path(path).rglob("envoy.pid"):
-            with each.open() as lock:
+        for file in Path(path).rglob("envoy.pid"):
+            with file.open() as lock:
                 if not try_lock(lock.fileno()):
                     os.kill(int(lock.read()), signal.SIGKILL)
 

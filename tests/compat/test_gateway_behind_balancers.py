@@ -54,7 +54,11 @@ def test_the_private_network_is_not_everybody(balancer: str) -> None:
 
         def advised() -> list[str]:
             findings = json.loads(site.run("doctor --json").splitlines()[0])["findings"]
-            return [it["detail"] for it in findings if it["check"] == "undeclared-balancer"]
+            return [
+                finding["detail"]
+                for finding in findings
+                if finding["check"] == "undeclared-balancer"
+            ]
 
         gateway = site.start("gateway", "--host", _PRIVATE, "--port", port, "--concurrency", 1)
         wait_until(lambda: get(front, "/open")[0] == 200)

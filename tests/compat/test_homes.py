@@ -52,7 +52,7 @@ class SixNodes:
         self.until_whole()
         self.site.replace(_STARTERS_CALLEE)
         registry.configuration.publish("cart.properties", "cart.title=cart")
-        servers = ",".join(f"{each.host}:7421" for each in cluster.nodes.values())
+        servers = ",".join(f"{node.host}:7421" for node in cluster.nodes.values())
         command = ["java", "-XX:TieredStopAtLevel=1", f"-Duser.home={root}", "-jar"]
         command += [str(INSTALLED / JAR), "--server.port=8080"]
         command.append(f"--ssgovern.server={servers}")
@@ -109,6 +109,6 @@ def _play(
     six.until_whole()
     site.replace(callee)
     site.replace(_STARTERS_CALLEE)
-    outcomes = sum((Counter(each.stop()) for each in callers), Counter[str]())
+    outcomes = sum((Counter(caller.stop()) for caller in callers), Counter[str]())
     measured.append(f"{fault.__name__}: SDK {dict(outcomes)}, starter {dict(six.statuses)}")
     assert (set(outcomes), set(six.statuses)) == ({"200"}, {200})

@@ -54,7 +54,7 @@ def serving(name: str, folder: Path, *options: str) -> Iterator[int]:
             return probe.connect_ex(("127.0.0.1", port)) == 0
 
     port = free_port()
-    command = [each.replace("{port}", str(port)) for each in _SERVERS[name]]
+    command = [argument.replace("{port}", str(port)) for argument in _SERVERS[name]]
     with subprocess.Popen([*command, *options], cwd=folder) as server:
         try:
             wait_until(is_listening)
@@ -139,7 +139,7 @@ def test_no_post_is_lost_at_a_servers_keep_alive_limit(name: str, measured: list
             "gateway": partial(through_envoy, gateway),
             "proxy": partial(through_envoy, outbound),
         }
-        for library in (each for each in FACES if "grpc" not in each):
+        for library in (face_name for face_name in FACES if "grpc" not in face_name):
             face = stack.enter_context(closing(FACES[library](registry)))
             callers[library] = partial(through_client, face)
         posts = {
@@ -153,11 +153,11 @@ def test_no_post_is_lost_at_a_servers_keep_alive_limit(name: str, measured: list
         for post in posts.values():
             wait_until(post)
         limit_s = wait_for_close(port)
-        lost = {each for each, post in posts.items() if not post()}
+        lost = {key for key, post in posts.items() if not post()}
 
     # aiohttp's own limit of 15 s comes before Tomcat's.
-    exposed = {each for each in callers if not (each == "aiohttp" and limit_s > 15)}
-    assert lost == {(each, "patient") for each in exposed}
+    exposed = {caller for caller in callers if not (caller == "aiohttp" and limit_s > 15)}
+    assert lost == {(face_name, "patient") for face_name in exposed}
     measured.append(f"{name} closes after {limit_s:.1f} s; {len(callers) + 1} callers lost no POST")
 
 
@@ -182,9 +182,9 @@ def test_only_a_call_after_a_pause_pays_for_a_new_connection(measured: list[str]
         site.apply(
             f"{{kind: entry, service: gateway, rules: [{entries}]}}",
             *(
-                f"{{kind: call, service: {each}, rules: [{{connections: {{idle: 60s}}}}]}}"
-                for each in services
-                if each.endswith("patient")
+                f"{{kind: call, service: {service}, rules: [{{connections: {{idle: 60s}}}}]}}"
+                for service in services
+                if service.endswith("patient")
             ),
             options="",
         )

@@ -60,7 +60,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
 
 
 def uids(objects: dict[str, Any]) -> set[str]:
-    return {each["metadata"]["uid"] for each in objects.values()}
+    return {resource["metadata"]["uid"] for resource in objects.values()}
 
 
 @pytest.mark.parametrize("variant", ["tls", "trusted-network"])
@@ -103,7 +103,7 @@ def test_install_reconfigure_and_scale(plane: ControlPlane) -> None:
     here.run("kubectl create secret generic ss-govern --from-literal=cluster.toml=one")
     assert "ss-govern.chart.svc:7420" in here.run(INSTALL)
     pods = here.roll_out(3)
-    zones = [each["metadata"]["labels"]["topology.kubernetes.io/zone"] for each in pods.values()]
+    zones = [pod["metadata"]["labels"]["topology.kubernetes.io/zone"] for pod in pods.values()]
     assert sorted(zones) == ["a", "b", "c"]
     here.settle(lambda: here.pods("ss-govern-collector"))
 
@@ -120,7 +120,7 @@ def test_install_reconfigure_and_scale(plane: ControlPlane) -> None:
     here.run(f"{UPGRADE} --set replicas=5")
     grown = here.roll_out(5)
     assert uids(pods) < uids(grown)
-    assert len({each["spec"]["nodeName"] for each in grown.values()}) == 5
+    assert len({pod["spec"]["nodeName"] for pod in grown.values()}) == 5
     forgetful = here.attempt(f"helm upgrade ss-govern {CHART} --set {IMAGE},{CHOICES}")
     assert "cluster leave ss-govern-3 ss-govern-4 --wait" in forgetful.stderr
     here.report("ss-govern-4", is_ready=False)
@@ -136,7 +136,7 @@ def test_nacos_s_node_ports_are_1000_apart(plane: ControlPlane) -> None:
     here = plane.namespace("node-ports")
     assert "the port 30848" in here.run(f"{INSTALL},protocols.nacos=8848,service.type=NodePort")
     ports = plane.items(f"{here.core}/services")["ss-govern"]["spec"]["ports"]
-    assert [it["nodePort"] for it in ports if "nacos" in it["name"]] == [30848, 31848]
+    assert [port["nodePort"] for port in ports if "nacos" in port["name"]] == [30848, 31848]
 
 
 def test_without_the_guard_helm_stops_no_second_node(plane: ControlPlane) -> None:
@@ -260,9 +260,9 @@ def test_gateways_and_collectors_spread_over_zones(plane: ControlPlane) -> None:
     """`make test-image` has the hosts without zones."""
     here = plane.namespace("zones")
     here.run(f"{INSTALL},collector.replicas=2,gateway.enabled=true,gateway.tokenSecret=gateway")
-    here.settle(lambda: sum("podIP" in each["status"] for each in here.pods().values()) == 7)
+    here.settle(lambda: sum("podIP" in pod["status"] for pod in here.pods().values()) == 7)
     for name in ("ss-govern-gateway", "ss-govern-collector"):
-        assert len({ZONES[each["spec"]["nodeName"]] for each in here.pods(name).values()}) == 2
+        assert len({ZONES[pod["spec"]["nodeName"]] for pod in here.pods(name).values()}) == 2
 
 
 def test_the_previous_chart_upgrades_and_gains_backups(plane: ControlPlane, tmp_path: Path) -> None:
@@ -286,7 +286,7 @@ def test_the_previous_chart_upgrades_and_gains_backups(plane: ControlPlane, tmp_
         here.run(f"kubectl delete pod {name} --wait=false")
         here.settle(lambda name=name, old=old: is_replaced(name, old["metadata"]["uid"]))
     for pod in here.roll_out(3).values():
-        assert "backups" in [each["name"] for each in pod["spec"]["volumes"]]
+        assert "backups" in [volume["name"] for volume in pod["spec"]["volumes"]]
 
 
 def test_an_upgrade_without_tls_asks_before_any_pod_stops(
@@ -352,19 +352,22 @@ def test_everything_is_admitted(plane: ControlPlane) -> None:
         "fullnameOverride=sg,zoneLookup=true,external.domain=sg.example",
         "sync.enabled=true,sync.name=east,sync.tokenSecret=sync,sync.export={legacy-*}",
     )
-    settings = " ".join(f"--set '{each}'" for each in (IMAGE, *EVERYTHING, *more))
+    settings = " ".join(f"--set '{value}'" for value in (IMAGE, *EVERYTHING, *more))
     here.run(f"helm install other {CHART} {settings}")
 
     def sizes() -> dict[str, int]:
         slices = plane.items("/apis/discovery.k8s.io/v1/namespaces/all/endpointslices").values()
         name = "kubernetes.io/service-name"
-        return {it["metadata"]["labels"][name]: len(it["endpoints"] or ()) for it in slices}
+        return {
+            endpoint_slice["metadata"]["labels"][name]: len(endpoint_slice["endpoints"] or ())
+            for endpoint_slice in slices
+        }
 
     alone = dict.fromkeys(["sg-0", "sg-1", "sg-2", "sg-collector", "sg-collector-0"], 1)
     wanted = {"sg": 3, "sg-nodes": 3, "sg-gateway": 2, **alone}
     here.settle(lambda: sizes() == wanted and here.pods("sg-sync"))
     ports = plane.items(f"{here.core}/services")["sg"]["spec"]["ports"]
-    assert sorted(it["port"] for it in ports) == [
+    assert sorted(port["port"] for port in ports) == [
         2181,
         7420,
         7421,
@@ -493,12 +496,12 @@ def test_the_pods_run_with_tls_and_tokens(tmp_path: Path, *, has_ipv6: bool) -> 
         pods.start(*nodes)
         wait_until(lambda: all(map(pods.is_ready, nodes)), pods.logs, WAIT_S)
         status = json.loads(admin("ss-govern cluster status --json"))
-        places = [(each["machine"], each["zone"]) for each in status["nodes"]]
+        places = [(node["machine"], node["zone"]) for node in status["nodes"]]
         assert places == [(f"host-{number}",) * 2 for number in (1, 2, 3)]
         with hosts.on(5):
-            for each in found["Service", "ss-govern"]["spec"]["ports"]:
-                if each["protocol"] == "TCP":
-                    socket.create_connection((hosts.address(1), each["port"]), 30).close()
+            for service_port in found["Service", "ss-govern"]["spec"]["ports"]:
+                if service_port["protocol"] == "TCP":
+                    socket.create_connection((hosts.address(1), service_port["port"]), 30).close()
 
         seata = "ss-govern get seata-server -g SEATA_GROUP"
         inner = "ss-govern-2.ss-govern-nodes.test.svc:8091"

@@ -87,7 +87,9 @@ class SyncScene:
         """Apply the chart's accounts and rights, and keep the arguments of its sync."""
         settings = ("sync.enabled=true,sync.name=east,sync.tokenSecret=t", *values)
         found = manifests(render(*settings, namespace=self.here.name).stdout)
-        rights = [it for (kind, _), it in found.items() if "Role" in kind or "Account" in kind]
+        rights = [
+            resource for (kind, _), resource in found.items() if "Role" in kind or "Account" in kind
+        ]
         self.here.run("kubectl apply -f -", yaml.safe_dump_all(rights))
         pod = found["Deployment", "ss-govern-sync"]["spec"]["template"]["spec"]
         account = self.folder / "account"
@@ -103,8 +105,8 @@ class SyncScene:
             f"SS_GOVERN_SERVER={self.node.address}",
             *(sys.executable, "-m", "ssgovern.cli.main"),
             *(
-                it.replace("/etc/ss-govern", str(self.folder))
-                for it in pod["containers"][0]["args"]
+                argument.replace("/etc/ss-govern", str(self.folder))
+                for argument in pod["containers"][0]["args"]
             ),
         ]
 
@@ -158,12 +160,12 @@ class SyncScene:
         return {
             (
                 name.partition(".")[0],
-                *it["addresses"],
-                each["ports"][0]["port"],
-                it["conditions"]["ready"],
+                *endpoint["addresses"],
+                endpoint_slice["ports"][0]["port"],
+                endpoint["conditions"]["ready"],
             )
-            for name, each in slices.items()
-            for it in each["endpoints"]
+            for name, endpoint_slice in slices.items()
+            for endpoint in endpoint_slice["endpoints"]
         }
 
 
@@ -189,13 +191,13 @@ def test_import(scene: SyncScene) -> None:
     with scene.connect() as registry, scene.running() as sync:
 
         def instances() -> list[Instance]:
-            return sorted(registry.get("orders"), key=lambda it: it.version)
+            return sorted(registry.get("orders"), key=lambda instance: instance.version)
 
         def states() -> list[tuple[str, Status]]:
-            return [(each.version, each.status) for each in instances()]
+            return [(instance.version, instance.status) for instance in instances()]
 
         here.settle(lambda: states() == [("v1", Status.UP)] * 2 + [("v2", Status.UP)])
-        assert [each.service for each in registry.services()] == ["orders"]
+        assert [service.service for service in registry.services()] == ["orders"]
         blue = instances()[2]
         pod = blue.metadata["ssg-id"].partition("/")[2]
         assert (blue.host, blue.port) == (here.pods()[pod]["status"]["podIP"], 8080)
@@ -210,8 +212,10 @@ def test_import(scene: SyncScene) -> None:
 
         with scene.connect() as program:
             program.register("orders", host=blue.host, port=blue.port, version="v2")
-            scene.until(lambda: [it.ephemeral for it in instances()], [False, False, True])
-        scene.until(lambda: [it.ephemeral for it in instances()], [False] * 3)
+            scene.until(
+                lambda: [instance.ephemeral for instance in instances()], [False, False, True]
+            )
+        scene.until(lambda: [instance.ephemeral for instance in instances()], [False] * 3)
 
         here.run("kubectl scale deployment orders-v2 --replicas=0")
         scene.until(lambda: states()[2], ("v2", Status.STOPPING))
@@ -219,17 +223,21 @@ def test_import(scene: SyncScene) -> None:
 
         here.run("kubectl annotate service orders ss-govern/port=grcp")
         scene.until_printed("has no port grcp")
-        assert [each.port for each in instances()] == [8080] * 2
+        assert [instance.port for instance in instances()] == [8080] * 2
         here.run("kubectl annotate --overwrite service orders ss-govern/port=grpc")
         scene.until(
-            lambda: [(it.port, it.metadata.get("protocol")) for it in instances()],
+            lambda: [
+                (instance.port, instance.metadata.get("protocol")) for instance in instances()
+            ],
             [(9000, "grpc")] * 2,
         )
 
         sync.send_signal(signal.SIGTERM)
         assert sync.wait(WAIT_S) == 0
         kept = instances()
-        assert [(each.available, each.lease_ms) for each in kept] == [(True, 120_000)] * 2
+        assert [(instance.available, instance.lease_ms) for instance in kept] == [
+            (True, 120_000)
+        ] * 2
         # A restart writes nothing, and a sync of another cluster leaves these copies alone.
         assert "0 changes" in scene.once().stderr
         assert "0 changes" in scene.once("--name=west", "--remove-copies").stderr
@@ -247,10 +255,12 @@ def test_copies_are_healthy_only_while_a_sync_reads_their_pods(scene: SyncScene)
     with scene.connect() as registry:
 
         def states() -> list[tuple[bool, bool]]:
-            return sorted((each.healthy, each.enabled) for each in registry.get("orders"))
+            return sorted(
+                (instance.healthy, instance.enabled) for instance in registry.get("orders")
+            )
 
         with scene.running("--ttl=2"):
-            here.settle(lambda: sum(it.available for it in registry.get("orders")) == 2)
+            here.settle(lambda: sum(instance.available for instance in registry.get("orders")) == 2)
             scene.cli("update", "orders", registry.get("orders")[0].id, "--disable")
             before = registry.get("orders")
             time.sleep(5)
@@ -298,7 +308,7 @@ def test_export(scene: SyncScene) -> None:
             scene.here.settle(lambda: registry.get("orders"))
             first.update(status=Status.STOPPING)
             scene.until(scene.exported, {("legacy-app", "203.0.113.1", 8080, False), *others})
-            assert sorted(it.service for it in registry.services()) == [
+            assert sorted(summary.service for summary in registry.services()) == [
                 "Legacy_App",
                 "orders",
                 "stock-db",
@@ -336,7 +346,7 @@ def test_nothing_is_removed_while_a_side_cannot_be_read(scene: SyncScene) -> Non
     scene.serve("orders", {"ss-govern/import": "true"})
     with scene.connect() as registry, scene.running():
         registry.register("legacy", host="203.0.113.1", port=8080)
-        here.settle(lambda: sum(it.available for it in registry.get("orders")) == 2)
+        here.settle(lambda: sum(instance.available for instance in registry.get("orders")) == 2)
         exported = {("legacy", "203.0.113.1", 8080, True)}
         scene.until(scene.exported, exported)
         with here.plane.outage():
@@ -379,7 +389,11 @@ def test_istio(scene: SyncScene) -> None:
 
     def endpoints() -> list[Any]:
         entries = scene.here.plane.items(path).values()
-        return [(it["address"], it["labels"]) for e in entries for it in e["spec"]["endpoints"]]
+        return [
+            (endpoint["address"], endpoint["labels"])
+            for e in entries
+            for endpoint in e["spec"]["endpoints"]
+        ]
 
     with scene.running():
         with scene.connect() as registry:
@@ -421,13 +435,15 @@ def test_a_rollout_scales_deployments(scene: SyncScene) -> None:
     with scene.running(), scene.connect() as registry:
 
         def versions() -> list[str]:
-            return [each.version for each in registry.get("orders")]
+            return [instance.version for instance in registry.get("orders")]
 
-        here.settle(lambda: sum(it.available for it in registry.get("orders")) == 2)
+        here.settle(lambda: sum(instance.available for instance in registry.get("orders")) == 2)
         with ssgovern.blocking.connect(
             scene.node.address, namespace="ssg-system", token=scene.admin, timeout=60
         ) as system:
-            scene.until(lambda: [it.available for it in system.get("ssg-telemetry")], [True])
+            scene.until(
+                lambda: [instance.available for instance in system.get("ssg-telemetry")], [True]
+            )
         options = ["--to=v2", "--blue-green", "--grace=0s", "--watch=0s"]
         script = f"--exec={' '.join(command)} kubernetes scale"
         with subprocess.Popen(

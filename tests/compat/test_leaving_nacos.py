@@ -72,8 +72,10 @@ def site(tmp_path: Path) -> Iterator[LeavingSite]:
     if not ((BUILT / "go").exists() and shutil.which("haproxy")):
         pytest.skip("needs Java, Go, haproxy and nft")
     names = os.environ.get("STOCK", _APPLICATIONS).split(",")
-    applications = [each for each in (*ALL, JAVA_14) if each.name in names]
-    applications = [each for each in applications if each.name in _APPLICATIONS.split(",")]
+    applications = [application for application in (*ALL, JAVA_14) if application.name in names]
+    applications = [
+        application for application in applications if application.name in _APPLICATIONS.split(",")
+    ]
     with ExitStack() as stack:
         if ISOLATED and not os.access("/run", os.W_OK):
             # `ip netns` writes there; the mount is private to `make compat`.
@@ -102,7 +104,7 @@ class Trial:
 
     def report(self) -> str:
         rows = [("", *Harm._fields), *((step, *harm) for step, harm in self.harm.items())]
-        lines = [f"{step:14}{''.join(f'{it:>12}' for it in cells)}" for step, *cells in rows]
+        lines = [f"{step:14}{''.join(f'{cell:>12}' for cell in cells)}" for step, *cells in rows]
         for what, lags_s in self._lags_s.items():
             if lags_s:
                 middle_s, most_s = statistics.median(lags_s), max(lags_s)
@@ -126,9 +128,14 @@ class Trial:
             time.sleep(max(0, watch_s - served_s))
             site.until_well()
         finally:
-            watches = {each: process.watch for each, process in site.processes.items()}
-            calls = {each: it.cell().calls + it.cell().transactions for each, it in watches.items()}
-            left = {machine: each.left for machine, each in site.lists.items()}
+            watches = {
+                application: process.watch for application, process in site.processes.items()
+            }
+            calls = {
+                application: watcher.cell().calls + watcher.cell().transactions
+                for application, watcher in watches.items()
+            }
+            left = {machine: list_watch.left for machine, list_watch in site.lists.items()}
             at_nacos = left.pop(NACOS, set())
             at_nodes = set().union(*left.values())
             lost = fleet.losses.pop(LOST_FROM_LIST, 0)
@@ -137,9 +144,13 @@ class Trial:
                 sum(calls.values()), len(at_nodes), len(at_nacos), lost, served_s
             )
             print(self.harm[name], calls, sorted(at_nodes)[:9], dict(fleet.failures), flush=True)
-            for each, watch in watches.items():
+            for application, watch in watches.items():
                 print(
-                    *(f"  {each} {it}: {text[:200]}\n" for it, text in watch.errors.items()), end=""
+                    *(
+                        f"  {application} {kind}: {text[:200]}\n"
+                        for kind, text in watch.errors.items()
+                    ),
+                    end="",
                 )
             self.reset()
 
@@ -230,7 +241,9 @@ class Trial:
     def until_no_change_is_lost(self, *sides: httpx.Client) -> None:
         def lost() -> list[tuple[str, str]]:
             items = list(self._acknowledged.items())
-            return [key for key, it in items if any(content_of(e, *key) != it for e in sides)]
+            return [
+                key for key, content in items if any(content_of(e, *key) != content for e in sides)
+            ]
 
         wait_until(lambda: not lost(), lost, WAIT_S_MAX)
 
@@ -241,7 +254,7 @@ class Trial:
 
         def is_listed() -> bool:
             hosts = ours.get("/v1/ns/instance/list", params=instance).json()["hosts"]
-            return any(str(each["port"]) == number for each in hosts)
+            return any(str(host["port"]) == number for host in hosts)
 
         nacos.post("/v1/ns/instance", params=instance).raise_for_status()
         began_s = time.monotonic()
@@ -263,7 +276,10 @@ class Trial:
         publish(ours, "changes", "lag", "ours")
         self.start_bridge()
         self.until_doctor_says("changes/lag")
-        assert [content_of(it, "changes", "lag") for it in (nacos, ours)] == ["theirs", "ours"]
+        assert [content_of(client, "changes", "lag") for client in (nacos, ours)] == [
+            "theirs",
+            "ours",
+        ]
         publish(nacos, "changes", "lag", "ours")
         self._acknowledged["changes", "lag"] = "ours"
 

@@ -58,7 +58,7 @@ class Place:
 
     def totals(self, service: str) -> dict[str, Any]:
         found = self.watched.get(f"app-metrics?service={service}")["metrics"]
-        return {each["name"]: each["lines"][0]["total"] for each in found}
+        return {metric["name"]: metric["lines"][0]["total"] for metric in found}
 
 
 def until(condition: Callable[[], object], said: Callable[[], str]) -> None:
@@ -88,20 +88,20 @@ def test_micrometers_registry(place: Place, temporality: str) -> None:
 
     def has_counted(count: int, *names: str) -> bool:
         totals.update(place.totals(temporality))
-        return all(totals.get(each, {}).get("count") == pytest.approx(count) for each in names)
+        return all(totals.get(name, {}).get("count") == pytest.approx(count) for name in names)
 
     until(lambda: has_counted(0, "checkout.plain"), totals.__repr__)
     assert java.stdin is not None
     java.stdin.write(b"\n")
     timers = ("checkout.plain", "checkout.buckets", "checkout.summary")
     until(lambda: has_counted(300, "orders.placed", *timers), totals.__repr__)
-    assert [totals[each]["mean"] for each in timers] == pytest.approx([50.5] * 3)
+    assert [totals[timer]["mean"] for timer in timers] == pytest.approx([50.5] * 3)
     assert totals["queue.depth"]["max"] == 7
     shown = place.run("telemetry", "metrics", temporality, "checkout.buckets", "--json")
     [metric] = json.loads(shown)["metrics"]
     assert metric["lines"][0]["total"]["p95"] == pytest.approx(95, rel=0.1)
     table = place.run("telemetry", "metrics", temporality, "orders.placed", "--by", "payment")
-    assert [each.split()[:2] for each in table.splitlines()[1:]] == [
+    assert [line.split()[:2] for line in table.splitlines()[1:]] == [
         ["card", "200"],
         ["cash", "100"],
     ]
@@ -127,7 +127,7 @@ def test_a_release_that_stops_counting_orders_is_rolled_back(place: Place) -> No
     def causes() -> list[str]:
         url = place.watched.url.replace("telemetry/", "namespaces/default/services/default/shop")
         events = place.watched.http.get(f"{url}/rollout").json()["events"]
-        return [each["cause"] for each in events if each["cause"]]
+        return [event["cause"] for event in events if event["cause"]]
 
     serve("v1")
     place.start(sys.executable, str(SENDERS / "shop.py"), "customer")

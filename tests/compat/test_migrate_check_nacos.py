@@ -106,7 +106,7 @@ def test_every_planted_difference_is_found(
         ("route", "switches"),
     }
     # The log shows this test's own requests.
-    clients = [each["version"] for each in report["old_clients"]]
+    clients = [client["version"] for client in report["old_clients"]]
     assert (code, clients) == (1, [nacos.http.headers["user-agent"]])
     logs = str(nacos.home / "logs")
     measured.append(run_forked("migrate", "check", as_admin(nacos), "--access-log", logs).stdout)
@@ -149,17 +149,21 @@ def test_admin_reads_have_nacoss_members(
     query |= {"clusterName": "DEFAULT", "pageNo": "1", "pageSize": "100"}
     paths = [path for method, path, _ in ROUTES if method == "GET" and "v3/admin" in path]
     # The versions in a history have other numbers here.
-    for path in (each for each in paths if not each.endswith(("history", "previous"))):
-        real, our = (each.get(f"/{path}", params=query).json() for each in (nacos.http, ours[1]))
+    for path in (route for route in paths if not route.endswith(("history", "previous"))):
+        real, our = (
+            client.get(f"/{path}", params=query).json() for client in (nacos.http, ours[1])
+        )
         assert real["code"] == 0, (path, real)
         assert _members(real) - _members(our) == set(), path
 
 
 def _members(value: Any, path: str = "") -> set[tuple[str, type]]:
     if isinstance(value, dict):
-        return {each for key, inner in value.items() for each in _members(inner, f"{path}.{key}")}
+        return {
+            member for key, inner in value.items() for member in _members(inner, f"{path}.{key}")
+        }
     if isinstance(value, list):
-        return {each for inner in value for each in _members(inner, path)}
+        return {member for inner in value for member in _members(inner, path)}
     return set() if value is None else {(path, type(value))}
 
 

@@ -47,24 +47,28 @@ class ClusterSite:
     ) -> None:
         self.servers, self.root, self.stack = servers, root, stack
         self.ours, self.is_v3, self._port = ours, servers[0].major > 2, nacos_port()
-        self.url = ",".join(each.url for each in servers).replace("//", "//nacos:nacos@", 1)
+        self.url = ",".join(server.url for server in servers).replace("//", "//nacos:nacos@", 1)
         key = {"SS_GOVERN_MIGRATE_TOKEN_KEY": servers[0].token_key}
         self.until(lambda: ours.run("migrate", "import-users", self.url, **key).returncode)
         self._start_balancer()
 
         company, self._running = Company(float(os.environ.get("SIZE", "0.02"))), {}
-        for each in company.programs:
+        for program in company.programs:
             # Nobody creates the company's other namespaces.
-            namespace = each.service.namespace.replace("default", "public")
-            service = Service(namespace, "DEFAULT_GROUP", each.service.name)
-            for name in () if service in self._running else each.items:
+            namespace = program.service.namespace.replace("default", "public")
+            service = Service(namespace, "DEFAULT_GROUP", program.service.name)
+            for name in () if service in self._running else program.items:
                 group = dict.fromkeys(("group", "groupName"), service.group)
-                self.user(0, each.service.namespace.removeprefix("default")).publish(
+                self.user(0, program.service.namespace.removeprefix("default")).publish(
                     name, "a: 1", **group
                 )
-            self._running.setdefault(service, set()).add(f"{each.host}:8080")
+            self._running.setdefault(service, set()).add(f"{program.host}:8080")
         token, spawn = servers[0].http.headers["accessToken"], run_in_background(stack)
-        playing = BalancedCompany(company, {it.team: token for it in company.services}, self._port)
+        playing = BalancedCompany(
+            company,
+            {company_service.team: token for company_service in company.services},
+            self._port,
+        )
         self.fleet = playing.fleet
         spawn(playing.run())
         with ExitStack() as retrying:
@@ -94,15 +98,15 @@ class ClusterSite:
 
     def _start_balancer(self) -> None:
         self._admin_port, self._entries = free_port(), {}
-        for number, each in enumerate(self.servers):
+        for number, server in enumerate(self.servers):
             self._entries |= {
-                f"nacos-{number}": each.port,
+                f"nacos-{number}": server.port,
                 f"node-{number}": self.ours.ports[number],
             }
         lines = [
             *("global", "maxconn 2000", f"stats socket 127.0.0.1:{self._admin_port} level admin"),
             *("listen all", "mode tcp", f"bind 127.0.0.1:{self._port + 1000}"),
-            *(f"timeout {each} 5m" for each in ("connect", "client", "server")),
+            *(f"timeout {phase} 5m" for phase in ("connect", "client", "server")),
             *(f"server {name} 127.0.0.1:{port + 1000}" for name, port in self._entries.items()),
         ]
         (self.root / "haproxy.cfg").write_text("\n".join([*lines, ""]))
@@ -114,8 +118,10 @@ class ClusterSite:
 
     def switch(self, side: str, *, cut: str) -> None:
         """Give one side all the weight, and close the connections of some entries."""
-        commands = [f"set weight all/{it} {int(side in it)}" for it in self._entries]
-        commands += [f"shutdown sessions server all/{it}" for it in self._entries if cut in it]
+        commands = [f"set weight all/{entry} {int(side in entry)}" for entry in self._entries]
+        commands += [
+            f"shutdown sessions server all/{entry}" for entry in self._entries if cut in entry
+        ]
         with socket.create_connection(("127.0.0.1", self._admin_port)) as admin:
             admin.sendall(f"{';'.join(commands)}\n".encode())
             assert not b"".join(iter(lambda: admin.recv(999), b"")).strip()
@@ -128,19 +134,24 @@ class ClusterSite:
             query = {"namespaceId": service.namespace, "serviceName": service.name}
             answer = server.http.get(path, params=query).raise_for_status().json()
             hosts = answer["data" if self.is_v3 else "hosts"]
-            return {f"{it['ip']}:{it['port']}" for it in hosts if it["healthy"] and it["enabled"]}
+            return {
+                f"{host['ip']}:{host['port']}"
+                for host in hosts
+                if host["healthy"] and host["enabled"]
+            }
 
         running = self._running.items()
         counts = [
-            sum(len(all_ - listed(each, it)) for it, all_ in running) for each in self.servers
+            sum(len(all_ - listed(server, name)) for name, all_ in running)
+            for server in self.servers
         ]
         return [*counts, len(self.watch.missing())]
 
     def throttle(self) -> None:
         """Let Nacos run for 1 % of the time, as a CPU limit does."""
         for number, seconds in ((signal.SIGSTOP, 0.495), (signal.SIGCONT, 0.005)):
-            for each in self.servers:
-                each.program.send(number)
+            for server in self.servers:
+                server.program.send(number)
             time.sleep(seconds)
 
     def differences(self) -> set[tuple[str, str]]:
@@ -164,9 +175,13 @@ def site(
 
 def _plant_at_last_server(site: ClusterSite) -> set[tuple[str, str]]:
     """Let one server differ in five ways, by writes that it does not share with the others."""
-    last, members = site.servers[2], sorted(f"127.0.0.1:{each.port}" for each in site.servers)
-    owners = {it: responsible_member(f"127.0.0.1:{it}", members) for it in range(8000, 8030)}
-    ports = [it for it, owner in owners.items() if owner == f"127.0.0.1:{site.servers[0].port}"]
+    last, members = site.servers[2], sorted(f"127.0.0.1:{server.port}" for server in site.servers)
+    owners = {
+        index: responsible_member(f"127.0.0.1:{index}", members) for index in range(8000, 8030)
+    }
+    ports = [
+        number for number, owner in owners.items() if owner == f"127.0.0.1:{site.servers[0].port}"
+    ]
     names = dict(zip(("lost", "weight", "traffic", "extra"), ports, strict=False))
 
     def register() -> None:

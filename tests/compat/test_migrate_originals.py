@@ -109,8 +109,13 @@ def test_names_with_spaces_and_the_port_0_travel_both_ways(
     with ssgovern.blocking.connect(node.address, namespace=f"odd-{kind}") as sdk:
         sdk.register(f"odd{space}two", host=HOST, port=1, weight=0)
         with runs.running(*only):
-            runs.until(lambda: [(it.port, it.weight) for it in sdk.get(f"odd{space}one")], [(1, 0)])
-            runs.until(lambda: [it[:2] for it in old.seen("odd two")], [(0, True)])
+            runs.until(
+                lambda: [
+                    (instance.port, instance.weight) for instance in sdk.get(f"odd{space}one")
+                ],
+                [(1, 0)],
+            )
+            runs.until(lambda: [instance[:2] for instance in old.seen("odd two")], [(0, True)])
         assert "cannot" not in runs.printed()
         assert runs.once(*only, "--remove-copies").returncode == 0
         runs.until(lambda: old.seen("odd two"), [])
@@ -127,7 +132,7 @@ def test_a_copy_in_eureka_follows_every_change_of_status(
     def statuses() -> list[str]:
         answer = eureka.http.get("/eureka/apps/SWITCHED")
         found = answer.json()["application"]["instance"] if answer.is_success else []
-        return [each["status"] for each in found]
+        return [instance["status"] for instance in found]
 
     with ssgovern.blocking.connect(node.address, namespace="statuses") as sdk:
         sdk.register("switched", host=HOST, port=9001, instance_id="s")

@@ -64,8 +64,8 @@ def test_the_tenant_public_is_carried(move: Move) -> None:
 def test_many_namespaces_do_not_overflow_nacoss_queue_of_listings(move: Move) -> None:
     """This comes last, because its namespaces would slow the other tests' bridges down."""
     namespaces = [f"{move.namespace}-{number}" for number in range(40)]
-    for each in namespaces:
-        move.old.namespace = each
+    for namespace in namespaces:
+        move.old.namespace = namespace
         move.old.publish("a.yaml", "a: 1")
 
     async def list_often() -> None:

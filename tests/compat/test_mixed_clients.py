@@ -46,7 +46,7 @@ class Company:
             self.all += (("nacos", "feign"),)
         spring.restart_node(
             *(f"--nacos-port={self._nacos}", "--telemetry-start=always"),
-            *(f"--telemetry-{each}-port={free_port()}" for each in ("http", "grpc")),
+            *(f"--telemetry-{protocol}-port={free_port()}" for protocol in ("http", "grpc")),
             "--telemetry-free-bytes=0",
         )
         self.callers = {kind: self.start("orders", kind, "v1") for kind in ("nacos", "starter")}
@@ -143,8 +143,8 @@ def test_each_step_holds_for_feign_and_dubbo_and_a_stop_loses_no_call(company: C
             for kind, library in company.all
         ]
         assert "more for the callers at [nacos]" in new.stop()
-        for each in traffic:
-            each.goes_on()
+        for flow in traffic:
+            flow.goes_on()
 
 
 def test_a_provider_is_in_the_lane_of_its_http_port(company: Company) -> None:

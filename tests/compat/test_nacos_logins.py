@@ -86,7 +86,9 @@ def test_running_java_clients_keep_their_logins_in_both_directions(tmp_path: Pat
                 running.callback(programs[name].kill)
 
         def until_all_work_at(port: int) -> None:
-            before = {name: int(each.last("published") or 0) for name, each in programs.items()}
+            before = {
+                name: int(program.last("published") or 0) for name, program in programs.items()
+            }
 
             def works(name: str) -> bool:
                 url = f"http://127.0.0.1:{port}/nacos/v1"
@@ -98,7 +100,7 @@ def test_running_java_clients_keep_their_logins_in_both_directions(tmp_path: Pat
                 return is_new and listed.is_success and bool(listed.json()["hosts"])
 
             def failures() -> object:
-                return {name: each.printed("failed")[-1:] for name, each in programs.items()}
+                return {name: program.printed("failed")[-1:] for name, program in programs.items()}
 
             wait_until(lambda: all(map(works, programs)), failures, START_S_MAX)
 
@@ -121,11 +123,11 @@ def test_running_java_clients_keep_their_logins_in_both_directions(tmp_path: Pat
         with _pointed(tmp_path, front, ours):
             until_all_work_at(ours)
             assert cluster.log_in(ours, *SHOP).startswith("sst.")
-        logins = sum(each.read_text().count("/login") for each in nacos.access_logs)
+        logins = sum(path.read_text().count("/login") for path in nacos.access_logs)
         # The fixture, two imports, and the two services of each client that started there.
         assert logins == 3 + 2 * len(CLIENTS)
         # We refused only this test's own lists, before the key was imported.
-        refused = [each for each in strangers.read_text().splitlines() if "/list" not in each]
+        refused = [line for line in strangers.read_text().splitlines() if "/list" not in line]
         assert not refused
 
 

@@ -57,7 +57,7 @@ class Fleet:
         own, ip = SERVICES[client // SIZE], b"127.1.%d.%d" % divmod(client, 256)
         followed = [SERVICES[(client + step) % len(SERVICES)] for step in range(10)]
         naming: list[Request] = [partial(NacosConnection.register, service=own, ip=ip)]
-        naming += [partial(self._subscribe, each) for each in followed]
+        naming += [partial(self._subscribe, service) for service in followed]
         listen = partial(NacosConnection.listen, md5s={b"orders.properties": b""})
         return [
             tasks.create_task(self._stay(client, b"naming", naming)),
@@ -144,7 +144,7 @@ def test_no_living_instance_leaves_a_list_while_nodes_restart(
         async with registry.subscribe(service, timeout=START_S_MAX) as subscription:
             sizes[service] = len(subscription.instances)
             async for change in subscription:
-                removed.extend(f"{service}/{each.id}" for each in change.removed)
+                removed.extend(f"{service}/{instance.id}" for instance in change.removed)
                 sizes[service] = len(subscription.instances)
 
     async def restart(registry: ssgovern.Registry, number: int, how: signal.Signals) -> None:
@@ -166,8 +166,8 @@ def test_no_living_instance_leaves_a_list_while_nodes_restart(
             spring = partial(terminals.start, "java", "Spring Cloud Alibaba")
             java.extend(spring(PORT=str(port)) for port in JAVA_PORTS)
             await asyncio.to_thread(until_all, views, set(JAVA_PORTS), START_S_MAX)
-            names = ["orders", *(each.decode() for each in SERVICES)]
-            running = [tasks.create_task(observe(registry, each)) for each in names]
+            names = ["orders", *(service.decode() for service in SERVICES)]
+            running = [tasks.create_task(observe(registry, name)) for name in names]
             for client in range(CLIENTS):
                 running += fleet.start(tasks, client)
             await _until(lambda: fleet.served == 2 * CLIENTS)
@@ -176,7 +176,7 @@ def test_no_living_instance_leaves_a_list_while_nodes_restart(
             while fleet.short_lists:
                 fleet.short_lists.clear()
                 await asyncio.sleep(2 * JAVA_WAITS_S)
-            printed = [len(each.printed("orders")) for each in java]
+            printed = [len(program.printed("orders")) for program in java]
 
             for number, how in ((1, signal.SIGTERM), (2, signal.SIGKILL), (3, signal.SIGTERM)):
                 await restart(registry, number, how)
@@ -184,7 +184,7 @@ def test_no_living_instance_leaves_a_list_while_nodes_restart(
 
             assert not removed
             assert not fleet.short_lists
-            assert [len(each.printed("orders")) for each in java] == printed
+            assert [len(program.printed("orders")) for program in java] == printed
             await registry.register("orders", host="127.0.0.1", port=8050)
             await asyncio.to_thread(until_all, views, {8050, *JAVA_PORTS})
             for task in running:

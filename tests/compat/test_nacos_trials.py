@@ -25,7 +25,7 @@ def test_a_trial_reaches_only_its_audience_and_the_console_says_so(nodes: Site) 
 
     def until(*wanted: str, shown: str) -> None:
         def state() -> tuple[list[str], str]:
-            greetings = [each.last("config").removeprefix("greeting=") for each in programs]
+            greetings = [program.last("config").removeprefix("greeting=") for program in programs]
             return greetings, nodes.page(f"/config/default/default/{_ITEM}")
 
         wait_until(lambda: (now := state())[0] == [*wanted] and shown in now[1], state, START_S_MAX)

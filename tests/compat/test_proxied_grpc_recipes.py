@@ -48,8 +48,8 @@ def site() -> Iterator[Site]:
         for _, text in blocks("en/guides/services/grpc.md"):
             if name := re.match(r"// (\w+\.\w+)\n", text):
                 (folder / name[1]).write_text(text)
-        for each in (*(TOOLS / "go-grpc-page").glob("go.*"), SENDERS / "relay.js"):
-            shutil.copy(each, folder)
+        for path in (*(TOOLS / "go-grpc-page").glob("go.*"), SENDERS / "relay.js"):
+            shutil.copy(path, folder)
         (folder / "node_modules").symlink_to(TOOLS / "node-grpc-page/node_modules")
         (prices := folder / "prices").mkdir()
         (prices / "node_modules").symlink_to(TOOLS / "undici/node_modules")
@@ -61,12 +61,12 @@ def site() -> Iterator[Site]:
         site.apply(_LANE, options="")
         python = sys.executable, "-m", "http.server", "-b", "127.0.0.1", "-d", prices
         base, gray, http = (free_port() for _ in range(3))
-        for each in (
+        for path in (
             run(site, "stock", base, "", "node", "stock.js", base, "base"),
             run(site, "stock", gray, "-m lane=gray", "node", "stock.js", gray, "gray"),
             run(site, "prices", http, "", *python, http),
         ):
-            each.says("takes calls")
+            path.says("takes calls")
         yield site
 
 

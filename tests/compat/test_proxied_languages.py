@@ -63,12 +63,12 @@ def test_one_lane_travels_through_the_gateway_java_go_and_python(site: Site) -> 
         (folder := site.path / version).mkdir()
         (folder / "index.html").write_text(version)
         web, cart, orders = (free_port() for _ in range(3))
-        for each in (
+        for command in (
             run(site, "web", web, f"--proxy {lane}", *java, web, version, "http://cart/"),
             run(site, "cart", cart, f"--proxy {lane}", *go, cart, version, "http://orders/"),
             run(site, "orders", orders, lane, *python, folder, orders),
         ):
-            each.says("takes calls")
+            command.says("takes calls")
     site.start("gateway", "--port", port := free_port(), "--concurrency", 1).says("serves")
     for _ in range(5):
         assert get(port, **{"x-tenant": "acme"}) == (200, "gray gray gray")

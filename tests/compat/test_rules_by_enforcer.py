@@ -46,13 +46,13 @@ _ALONE, _WITHOUT_NODE = ("call.connections.idle", "limit.adaptive.loop-lag"), "l
 def merged(one: Any, other: Any) -> Any:
     if not (isinstance(one, dict) and isinstance(other, dict)):
         return other
-    return one | {name: merged(one.get(name), each) for name, each in other.items()}
+    return one | {name: merged(one.get(name), value) for name, value in other.items()}
 
 
 def document(probe: Probe, service: str, *layers: str) -> CheckedDocument:
     def rule(*texts: str) -> Any:
-        parts = (yaml.safe_load_all(f"{{{each}}}".replace("NAME", service)) for each in texts)
-        return reduce(merged, (each for some in parts for each in some))
+        parts = (yaml.safe_load_all(f"{{{text}}}".replace("NAME", service)) for text in texts)
+        return reduce(merged, (element for some in parts for element in some))
 
     rules = [rule(probe.earlier), rule(*layers)] if probe.earlier else [rule(*layers)]
     own = (
@@ -75,7 +75,7 @@ class Run:
             and path not in OUT_OF_REACH[enforcer.title].split()
         }
         self.pairs = {e: (Trial(f"with{n}"), Trial(f"plain{n}")) for n, e in enumerate(self.probes)}
-        self.trials = {each.service: each for pair in self.pairs.values() for each in pair}
+        self.trials = {trial.service: trial for pair in self.pairs.values() for trial in pair}
         self.documents: dict[str, CheckedDocument] = {}
         self.seen: dict[str, list[bool]] = {}
         self._turns = asyncio.Semaphore(_AT_ONCE)
@@ -122,14 +122,16 @@ class Run:
         """Ask the node about a caller that it knows. Sentinel and Dubbo tell it nothing."""
         changed, title = self.documents[path].document, self.enforcer.title
         if title in ("Sentinel", "Dubbo"):
-            is_left_out = any(each.library == title for each in left_out([changed], time.time()))
+            is_left_out = any(
+                omission.library == title for omission in left_out([changed], time.time())
+            )
             return not (is_left_out or any(map(self.enforcer.gaps_in, changed.rules)))
         return not await unable_clients(self.store, changed)
 
     async def probe(self, path: str) -> None:
         async with self._turns:
-            for each in self.pairs[path]:
-                each.arrivals.clear()
+            for trial in self.pairs[path]:
+                trial.arrivals.clear()
             results = await asyncio.gather(*map(self.probes[path].check, self.pairs[path]))
             self.seen[path] = [*map(bool, results)]
 
@@ -140,25 +142,25 @@ async def disagreements(enforcer: Enforcer, spring: SpringSite, nacos: int) -> l
         registry = await enter(ssgovern.connect(node.address, timeout=60, cache_dir=None))
         run = Run(enforcer, RuleStore(registry))
         served = await enter(instances(run.trials, is_grpc=enforcer.title == "gRPC"))
-        listed = {each: free_port() for each in served} if enforcer.title == "Dubbo" else served
+        listed = {name: free_port() for name in served} if enforcer.title == "Dubbo" else served
         await run.set_up(listed)
         stage = probing_callers.Stage(spring, nacos, [*run.trials], served, listed)
         send = await enter(probing_callers.CALLERS[enforcer.title](stage))
         elsewhere = await enter(probing_callers.sdk(stage))
-        for each in run.trials.values():
-            each.send, each.call_elsewhere = (
+        for trial in run.trials.values():
+            trial.send, trial.call_elsewhere = (
                 send,
-                partial(elsewhere, each, {"x-trial": each.service}),
+                partial(elsewhere, trial, {"x-trial": trial.service}),
             )
         for _ in range(2):
             replies = await asyncio.gather(*map(run.warm_up, run.trials.values()))
             await asyncio.sleep(3)
-        assert any(each.status == 200 for each in replies), replies[-1].text
+        assert any(reply.status == 200 for reply in replies), replies[-1].text
         claimed = {path: await run.is_claimed(path) for path in run.probes}
         await asyncio.gather(
             *(run.probe(e) for e in run.probes if e not in (*_ALONE, _WITHOUT_NODE))
         )
-        for path in (each for each in _ALONE if each in run.probes):
+        for path in (name for name in _ALONE if name in run.probes):
             await run.probe(path)
         if _WITHOUT_NODE in run.probes:
             os.kill(node.pid, signal.SIGSTOP)
@@ -175,7 +177,7 @@ def test_every_field_has_a_probe() -> None:
     assert {*PROBES, *WITHOUT_EFFECT} == {*declared_fields()}
 
 
-@pytest.mark.parametrize("enforcer", ENFORCERS, ids=lambda each: each.title)
+@pytest.mark.parametrize("enforcer", ENFORCERS, ids=lambda case: case.title)
 def test_an_enforcer_obeys_exactly_what_it_lists(enforcer: Enforcer) -> None:
     if enforcer.title in ("Starter", "Sentinel", "Dubbo") and not (HAS_JAVA and ISOLATED):
         pytest.skip("needs Java and a network namespace")

@@ -89,7 +89,7 @@ class Site:
             async with self.cluster.connect(namespace="default") as registry:
                 coordinator = Coordinator(registry.capability("transactions"))
                 listings = await coordinator.listings("list", limit=100)
-                return [each for listing in listings for each in listing.transactions]
+                return [observation for listing in listings for observation in listing.transactions]
 
         return asyncio.run(listed())
 
@@ -161,15 +161,18 @@ def test_at_tcc_and_xa_commit_and_roll_back(
         scenes |= {f"xa-{name} threw []": 100 for name in ("commit", "rollback", "failed", "lost")}
         # The program swallows the failed join, so a transaction without a branch commits.
         scenes["xa-unreported returned [lost]"], unfinished = 100, unfinished[:1]
-        assert any("before 1.5" in each.said() for each in site.cluster.nodes.values())
+        assert any("before 1.5" in node.said() for node in site.cluster.nodes.values())
     assert program.printed("scene") == list(scenes)
 
     def left() -> list[tuple[str, int]]:
-        return [(pb.State.Name(each.status.state), each.branches) for each in site.unfinished()]
+        return [
+            (pb.State.Name(observation.status.state), observation.branches)
+            for observation in site.unfinished()
+        ]
 
     until_all({"unfinished": left}, unfinished)
     balances = "select balance from account order by id"
-    assert [each for (each,) in at.run(balances) + xa.run(balances)] == list(scenes.values())
+    assert [balance for (balance,) in at.run(balances) + xa.run(balances)] == list(scenes.values())
     dirty, *unreported = site.unfinished()
     # 1.4.2 asks for retries for ever, so its transaction is stuck only after five minutes.
     assert dirty.status.stuck == (build != "oldest")
@@ -177,8 +180,8 @@ def test_at_tcc_and_xa_commit_and_roll_back(
     async def settle() -> None:
         async with site.cluster.connect(namespace="default") as sdk:
             coordinator = Coordinator(sdk.capability("transactions"))
-            for each in (dirty, *unreported):
-                await coordinator.intervene(each.status.id, pb.InterveneRequest.SETTLE)
+            for observation in (dirty, *unreported):
+                await coordinator.intervene(observation.status.id, pb.InterveneRequest.SETTLE)
 
     asyncio.run(settle())
     program.kill()
@@ -214,7 +217,7 @@ class Banks:
         self._started.append(self.running[name])
 
     def committed(self) -> set[str]:
-        return {transfer for each in self._started for transfer in each.printed("committed")}
+        return {transfer for program in self._started for transfer in program.printed("committed")}
 
     def until_more(self, transfers: int = 15) -> None:
         """Wait until each bank has committed more transfers."""
@@ -223,8 +226,8 @@ class Banks:
             return bool(program.last("committed")) and len(program.printed("committed")) > before
 
         views: dict[str, Callable[[], object]] = {
-            name: partial(has_more, each, len(each.printed("committed")) + transfers)
-            for name, each in self.running.items()
+            name: partial(has_more, program, len(program.printed("committed")) + transfers)
+            for name, program in self.running.items()
         }
         until_all(views, True, START_S_MAX)
 
@@ -251,7 +254,7 @@ def test_money_adds_up_while_nodes_and_banks_are_killed_and_paused(
     banks.running["east"].send(signal.SIGSTOP)
     wait_until(
         lambda: any(
-            "timed out" in each for each in banks.running["west"].printed("failed")[failed:]
+            "timed out" in line for line in banks.running["west"].printed("failed")[failed:]
         ),
         seconds=START_S_MAX,
     )
@@ -261,7 +264,9 @@ def test_money_adds_up_while_nodes_and_banks_are_killed_and_paused(
     (site.home / "stop").touch()
     threads = {"east": 2, "west": 2, "vault": 1}
     wait_until(
-        lambda: threads == {k: len(each.printed("stopped")) for k, each in banks.running.items()},
+        lambda: (
+            threads == {k: len(program.printed("stopped")) for k, program in banks.running.items()}
+        ),
         seconds=START_S_MAX,
     )
     until_all({"unfinished": site.unfinished}, [], START_S_MAX)

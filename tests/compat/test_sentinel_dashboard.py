@@ -69,7 +69,7 @@ def test_a_node_shows_sentinel_s_figures(terminals: Terminals, http: httpx.Clien
 
     def counts() -> dict[str, Any]:
         found = http.get(f"{_NODE}/api/v1/telemetry/rules?service=shop").json().get("counts", ())
-        return {each["resource"]: tuple(each["points"][0][1:4]) for each in found}
+        return {resource["resource"]: tuple(resource["points"][0][1:4]) for resource in found}
 
     node = start_node(terminals)
     run(f"ss-govern rules apply - <<'END'\n{_RULES}\nEND")

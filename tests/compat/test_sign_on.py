@@ -177,7 +177,7 @@ def test_people_are_told_from_local_users(company: Company, new_page: Open) -> N
     expect(rows.filter(has_text="hal")).to_contain_text("single sign-on")
     expect(rows.filter(has_text="New password")).to_contain_text("root")
     listed = json.loads(company.admin("access", "users", "list", "--json"))
-    assert [each["name"] for each in listed if not each["sso"]] == ["root"]
+    assert [user["name"] for user in listed if not user["sso"]] == ["root"]
     said = company.admin("access", "users", "set", "hal", "--password-stdin")
     assert "replaces single sign-on" in said
 

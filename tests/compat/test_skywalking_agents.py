@@ -26,7 +26,7 @@ import ssgovern
 from ssgovern.sdk.client.operating.access import AccessAdministration
 
 pytestmark = pytest.mark.skipif(
-    not all(is_installed(f"skywalking-{each}") for each in ("java", "node", "python")),
+    not all(is_installed(f"skywalking-{language}") for language in ("java", "node", "python")),
     reason="a sender is not installed",
 )
 
@@ -125,7 +125,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory, web_port: int) -> Iterator[Sh
         # Java's agent discards segments until it has connected, and may send its properties late.
         wait_until(lambda: "jvm.cpu.count" in str(node.get("runtimes")), said, START_S_MAX)
         url = f"http://127.0.0.1:{ports['web']}/orders"
-        statuses = [node.http.get(f"{url}/{each}").status_code for each in (1, 2, 3, 404, 500)]
+        statuses = [node.http.get(f"{url}/{number}").status_code for number in (1, 2, 3, 404, 500)]
         assert statuses == [200, 200, 200, 404, 500]
         edges = {("", "web"): 5, ("web", "orders"): 5, ("orders", "stock"): 4, ("orders", "pay"): 4}
         wait_until(lambda: node.edges() == edges, node.edges, 60)
@@ -145,7 +145,7 @@ def test_calls_count_by_route_and_version_and_a_404_is_no_failure(shop: Shop) ->
 
     def names(by: str) -> list[str]:
         found = (shop.node.get(f"breakdown?service={e}&by={by}") for e in ("web", "orders", "pay"))
-        return [group["name"] for each in found for group in each["groups"]]
+        return [group["name"] for answer in found for group in answer["groups"]]
 
     assert names("route") == ["GET /orders/{id}", "GET /orders/{id}", "GET /pay/{order}"]
     assert names("version") == ["w1", "o1", "p1"]
@@ -160,13 +160,13 @@ def test_the_failed_trace_is_one_tree_with_its_exceptions_and_log_lines(shop: Sh
         return shop.node.get(f"traces/{hit['trace_id']}")
 
     wait_until(lambda: len(trace()["spans"]) == 6 and len(trace()["logs"]) >= 2, trace, 60)
-    spans = {each["span_id"]: each for each in trace()["spans"]}
-    [paying] = [each for each in spans.values() if each["service"] == "pay"]
+    spans = {span["span_id"]: span for span in trace()["spans"]}
+    [paying] = [span for span in spans.values() if span["service"] == "pay"]
     chain = [paying]
     while chain[-1]["parent_id"]:
         chain.append(spans[chain[-1]["parent_id"]])
-    assert [each["service"] for each in chain] == ["pay", "orders", "orders", "web", "web"]
-    assert all(each["failed"] for each in chain)
+    assert [span["service"] for span in chain] == ["pay", "orders", "orders", "web", "web"]
+    assert all(span["failed"] for span in chain)
     assert paying["message"] == "card declined"
     assert "HTTPError" in chain[2]["events"][0]["attributes"]["exception.stacktrace"]
     lines = {(e["service"], e["level"]): e["span_id"] for e in trace()["logs"]}
@@ -181,8 +181,8 @@ def test_the_jvms_memory_threads_and_collections_are_sampled(shop: Shop) -> None
         return shop.node.get("runtimes")["runtimes"]
 
     names = "jvm.memory.used", "jvm.memory.type=heap", "jvm.thread.count", "jvm.gc.duration.sum"
-    wait_until(lambda: all(each in str(runtimes()) for each in names), runtimes, 60)
-    assert {each["service"] for each in runtimes()} == {"pay"}
+    wait_until(lambda: all(name in str(runtimes()) for name in names), runtimes, 60)
+    assert {runtime["service"] for runtime in runtimes()} == {"pay"}
 
 
 def test_a_trace_is_found_by_the_id_that_java_prints(shop: Shop) -> None:
@@ -203,4 +203,4 @@ def test_the_agents_logs_stay_quiet_and_only_meters_are_lost(shop: Shop) -> None
         said = (shop.place / f"{name}.log").read_text()
         assert not re.search(warning, said), said
     [collector] = shop.node.collectors(1)
-    assert {(each["what"], each["why"]) for each in collector["losses"]} == {("samples", "ignored")}
+    assert {(loss["what"], loss["why"]) for loss in collector["losses"]} == {("samples", "ignored")}

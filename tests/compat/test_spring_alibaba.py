@@ -65,12 +65,12 @@ def moved(request: pytest.FixtureRequest) -> Iterator[Moved]:
 def test_a_forgotten_import_is_an_error_and_a_fault(moved: Moved) -> None:
     """Spring itself skips it without a word."""
     said = moved.program.said()
-    [error] = (each for each in said.splitlines() if "requests configuration" in each)
+    [error] = (line for line in said.splitlines() if "requests configuration" in line)
     assert "ERROR" in error
     assert "spring.config.import=optional:ssgovern:moved.yaml " in error
     assert ("set ssgovern.token" in said, "hunter2" in said) == (True, False)
     done = run_forked("doctor", "--json", env=moved.site.env)
-    found = {each["check"]: each["detail"] for each in json.loads(done.stdout)["findings"]}
+    found = {finding["check"]: finding["detail"] for finding in json.loads(done.stdout)["findings"]}
     assert (done.returncode, found["missing-config"]) == (1, "default/moved")
 
 

@@ -57,14 +57,14 @@ def obeys_the_switch(spring: SpringSite, port: int, *paths: str) -> None:
     """The very first call after `--wait` obeys."""
     for is_on, expected in (("true", (200, "closed")), ("false", _BASE)):
         spring.site.apply(_SWITCH.replace("name: s", f"name: s, on: {is_on}"))
-        assert [get(port, each) for each in paths] == [expected] * len(paths)
+        assert [get(port, path) for path in paths] == [expected] * len(paths)
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_each_client_obeys_lanes_and_switches(spring: SpringSite, release: str) -> None:
     """A lane that a request enters or brings picks the instance, and travels on in headers."""
     port = spring.probe(release, "Clients").registered().port
-    paths = [f"/{each}/stock" for each in _CLIENTS if (each, release) != ("rest", "boot2")]
+    paths = [f"/{client}/stock" for client in _CLIENTS if (client, release) != ("rest", "boot2")]
     for path in paths * 4:
         assert get(port, path, **{"x-user": "qa"}) == _GRAY, path
         assert get(port, path) == _BASE, path
@@ -77,7 +77,7 @@ def test_each_client_obeys_lanes_and_switches(spring: SpringSite, release: str) 
 
 @pytest.mark.parametrize(
     ("release", "main"),
-    [*((each, "Edge") for each in RELEASES), ("boot3", "MvcEdge"), ("boot4", "MvcEdge")],
+    [*((release, "Edge") for release in RELEASES), ("boot3", "MvcEdge"), ("boot4", "MvcEdge")],
 )
 def test_spring_cloud_gateway_assigns_lanes(spring: SpringSite, release: str, main: str) -> None:
     """At the edge, rules put a request into a lane, and its own claim does not."""
@@ -152,8 +152,8 @@ def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path, rele
         wait_until(lambda: get(caller.port, "/template/stock") == expected, caller.said, START_S)
 
     def restart(*nodes: NodeProcess) -> None:
-        for each in nodes:
-            each.start()
+        for process in nodes:
+            process.start()
         asyncio.run(until_whole())
 
     with spring_site() as spring:
@@ -170,7 +170,7 @@ def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path, rele
             tls = f"tls-ca={certificates.ca}" if release == "boot2" else "ssl-bundle=nodes"
             caller = spring.probe(
                 *(release, "Clients", "ssgovern.namespace=prod", f"ssgovern.{tls}"),
-                f"ssgovern.server={','.join(f'127.0.0.1:{each}' for each in ports.values())}",
+                f"ssgovern.server={','.join(f'127.0.0.1:{port}' for port in ports.values())}",
                 f"spring.ssl.bundle.pem.nodes.truststore.certificate=file:{certificates.ca}",
                 f"ssgovern.token={token}",
             )
@@ -216,7 +216,7 @@ def test_variables_connect_it_and_its_token_file_can_be_replaced() -> None:
         site.apply(limit % "concurrency: 0", options="")
         wait_until(lambda: get(program.port)[0] == 429, program.said, START_S)
         site.apply(limit % "rate: 1/d, shared: true, alone: closed, by: path", options="")
-        paths = (f"/{each}" for each in itertools.count())
+        paths = (f"/{number}" for number in itertools.count())
         wait_until(lambda: get(program.port, next(paths))[0] == 404, program.said, START_S)
         assert len(spring.instances("clients")) == 1
         assert "rejects this instance" not in program.said()
@@ -236,12 +236,12 @@ def test_a_shared_limit_outlives_each_node(tmp_path: Path) -> None:
 
     def count_together() -> bool:
         user = {"x-user": next(users)}
-        return [get(each.port, **user)[0] for each in programs] == [200, 429]
+        return [get(program.port, **user)[0] for program in programs] == [200, 429]
 
     with spring_site() as spring:
         spring.site.node.kill()
         spring.site.env["SS_GOVERN_SERVER"] = ",".join(cluster.addresses)
-        servers = f"ssgovern.server={','.join(f'127.0.0.1:{each}' for each in ports.values())}"
+        servers = f"ssgovern.server={','.join(f'127.0.0.1:{port}' for port in ports.values())}"
         try:
             for node in cluster.nodes.values():
                 node.start()
@@ -249,8 +249,8 @@ def test_a_shared_limit_outlives_each_node(tmp_path: Path) -> None:
             rule = "{rate: 1/d, shared: true, by: 'header:x-user'}"
             spring.site.apply(f"{{kind: limit, service: clients, rules: [{rule}]}}", options="")
             programs = [spring.probe("boot2", "Clients", servers) for _ in "12"]
-            for each in programs:
-                each.registered()
+            for program in programs:
+                program.registered()
             for node in cluster.nodes.values():
                 node.kill()
                 wait_until(count_together, programs[0].said, START_S)
@@ -276,8 +276,8 @@ def test_a_restart_loses_no_call_with_only_the_right_to_register() -> None:
         role = token_with(
             site.env, "gateway", *documented_grants("guides/gateway/operating", "gateway")
         )
-        for each in (old, new):
-            each.registered()
+        for program in (old, new):
+            program.registered()
         site.start("gateway", "--port", port := free_port(), "--token", role).says("serves")
         with Traffic(port, "/discovery/none") as traffic:
             said = old.stop()

@@ -72,7 +72,7 @@ def original(spring: SpringSite) -> str:
 def client(spring: SpringSite, release: str, *settings: str, having: str = "") -> Program:
     """Start an application, with `starter` or `bootstrap` if `having` names them."""
     jars = sorted((BUILT / release / "lib").iterdir())
-    jars = [each for each in jars if "starter-bootstrap" not in each.name or "bootstrap" in having]
+    jars = [jar for jar in jars if "starter-bootstrap" not in jar.name or "bootstrap" in having]
     jars += (ROOT / "java/target").glob("*.jar") if "starter" in having else []
     path = ":".join(map(str, [BUILT / release / "classes", *jars]))
     quiet = "spring.cloud.inetutils.ignored-interfaces=.*"
@@ -85,9 +85,9 @@ def sources(url: str) -> list[tuple[str, dict[str, str]]]:
     assert response.status_code == 200, response.text
     found: list[dict[str, Any]] = response.json()["propertySources"]
     return [
-        (_FILE.findall(each["name"])[0], {k: json.dumps(v) for k, v in each["source"].items()})
-        for each in found
-        if "config.client.watch" not in each["source"]
+        (_FILE.findall(source["name"])[0], {k: json.dumps(v) for k, v in source["source"].items()})
+        for source in found
+        if "config.client.watch" not in source["source"]
     ]
 
 
@@ -125,7 +125,7 @@ def test_an_application_gets_the_same_properties(spring: SpringSite, original: s
 
 @pytest.mark.parametrize(
     ("release", "having"),
-    [*((each, "starter") for each in RELEASES), ("boot2", "starter bootstrap")],
+    [*((release, "starter") for release in RELEASES), ("boot2", "starter bootstrap")],
 )
 def test_the_starter_refreshes_the_application(
     spring: SpringSite, release: str, having: str

@@ -71,8 +71,8 @@ class Shop:
         self.site.apply(_LANE, options="")
         self.base = self.start("base")
         self.gray = self.start("gray", "ssgovern.metadata.lane=gray")
-        for each in (self.base, self.gray):
-            each.registered()
+        for program in (self.base, self.gray):
+            program.registered()
 
     def start_node(self) -> None:
         self.spring.restart_node(
@@ -188,7 +188,7 @@ def test_a_version_whose_dubbo_calls_fail_is_rolled_back(shop: Shop) -> None:
         shop.start("broken", version="v2").registered()
         with _calls(shop.base.port, "/chain"):
             wait_until(lambda: rollout()["state"] in ("reverting", "rolled-back"), rollout, 600)
-        assert "failing" in {each["cause"] for each in rollout()["events"]}, rollout()
+        assert "failing" in {event["cause"] for event in rollout()["events"]}, rollout()
         # Dubbo gets the rule a moment after the decision, and confirms nothing.
         wait_until(lambda: answers(20) == {_BASE}, shop.base.said, START_S)
         assert answers(200) == {_BASE}
@@ -249,7 +249,7 @@ def test_running_requests_finish_before_any_library_stops(shop: Shop) -> None:
                 release("web")
                 release("transaction")
                 # Nacos's client stops its notifications at SIGTERM, so Dubbo may choose either.
-                either = {f"leaving[] {each}[] base[]" for each in ("base", "leaving")}
+                either = {f"leaving[] {lane}[] base[]" for lane in ("base", "leaving")}
                 assert web.result() in either, web.result()
                 assert transaction.result() == "true", transaction.result()
                 wait_until(lambda: "Graceful shutdown complete" in leaving.said(), leaving.said)
@@ -290,5 +290,5 @@ def test_no_endpoint_or_log_shows_the_token_and_health_needs_no_node(shop: Shop)
     wait_until(lambda: "following services again" in shop.base.said(), shop.base.said, START_S)
     files = [*shop.site.path.glob("*.log"), *shop.site.path.glob("home-*/**/*")]
     token = shop.spring.token.encode()
-    assert not [each for each in files if each.is_file() and token in each.read_bytes()]
+    assert not [file for file in files if file.is_file() and token in file.read_bytes()]
     assert shop.spring.token not in shop.site.node.said()

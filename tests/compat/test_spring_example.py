@@ -77,8 +77,8 @@ def test_a_lane_and_a_rolling_restart(spring: SpringSite, caller: Program) -> No
     old, gray = cart(spring, "v1"), cart(spring, "v2", "ssgovern.metadata.lane=gray")
     gateway = spring.site.start("gateway", "--port", port := free_port(), "--concurrency", 1)
     spring.python("web", "http://cart/")
-    for each in (old, gray, caller):
-        each.registered()
+    for program in (old, gray, caller):
+        program.registered()
     gateway.says("serves")
     for _ in range(10):
         assert get(port, **{"x-tenant": "acme"}) == (200, "web-gray[gray] cart-v2 stock-gray[gray]")
@@ -90,15 +90,15 @@ def test_a_lane_and_a_rolling_restart(spring: SpringSite, caller: Program) -> No
     new = cart(spring, "v3").registered()
     with ExitStack() as stack:
         paths = [(port, "/"), *((caller.port, f"/{e}/cart") for e in ("template", "web", "async"))]
-        loads = [stack.enter_context(Traffic(*each)) for each in paths]
+        loads = [stack.enter_context(Traffic(*path)) for path in paths]
         # The last stop leaves only the lane's instance, which is the last resort.
         for stopped in (old, new):
             assert re.search(r"drained: [2-9] callers have confirmed", stopped.stop())
-            for each in loads:
-                each.goes_on()
-    for each in loads:
-        assert {re.findall(r"-(v\d)", text)[0] for _, text in each.answers} >= {"v2", "v3"}
-    assert [each["version"] for each in spring.instances("cart")] == ["v2"]
+            for program in loads:
+                program.goes_on()
+    for program in loads:
+        assert {re.findall(r"-(v\d)", text)[0] for _, text in program.answers} >= {"v2", "v3"}
+    assert [instance["version"] for instance in spring.instances("cart")] == ["v2"]
     gateway.end()
 
 
@@ -108,7 +108,7 @@ def test_rollouts_are_judged(spring: SpringSite, caller: Program, sender: str) -
     if sender == "agent" and not is_installed("java"):
         pytest.skip("OpenTelemetry's agent is not installed")
     site, first_number = spring.site, 1 if sender == "starter" else 4
-    old, new, broken = (f"v{first_number + each}" for each in range(3))
+    old, new, broken = (f"v{first_number + index}" for index in range(3))
     collector = CollectorProcess(site.path / "t", site.node.address, log=site.path / "t.log")
     collector.start()
 

@@ -74,8 +74,8 @@ def test_only_faults_are_marked_and_counted(watched: Watched, release: str, main
 
     def errors() -> set[str]:
         found = watched.ask("traces", service=name, failed="true")["traces"]
-        spans = (e for each in found for e in watched.ask(f"traces/{each['trace_id']}")["spans"])
-        return {each["attributes"]["error.type"] for each in spans}
+        spans = (e for trace in found for e in watched.ask(f"traces/{trace['trace_id']}")["spans"])
+        return {span["attributes"]["error.type"] for span in spans}
 
     thrown = {"java.sql.SQLException", "java.lang.ClassCastException", "probe.Members$OutOfStock"}
     becomes(errors, {"marked", *thrown})
@@ -121,7 +121,9 @@ def test_a_failure_is_classified_by_where_it_arose(
     for way in ("now", "later") if main == "Origins" else ("later",):
         expected |= {f"/{way}/{action}": fails for action, fails in _IS_FAILURE.items()}
     if main == "Origins":
-        expected |= {f"/feign/{it}": it != "404" for it in ("unreadable", "html", "404", "500")}
+        expected |= {
+            f"/feign/{case}": case != "404" for case in ("unreadable", "html", "404", "500")
+        }
     answers = {path: answer(watched, app, path) for path in expected}
     assert {path: text for path, (_, text, _) in answers.items() if "thrown" not in text} == {}
     assert {path: is_marked for path, (*_, is_marked) in answers.items()} == expected, answers
@@ -162,7 +164,7 @@ def test_feigns_fallback_reads_a_marked_response(watched: Watched, release: str)
 def test_the_way_back_marks_nothing(watched: Watched) -> None:
     """With `failures.enabled=false`, a call counts by its status."""
     app = members(watched, "unmarked", _BY_CODE, "ssgovern.failures.enabled=false").registered()
-    assert [answer(watched, app, f"/{each}")[2] for each in _FAULTS] == [False] * 4
+    assert [answer(watched, app, f"/{fault}")[2] for fault in _FAULTS] == [False] * 4
     becomes(lambda: watched.counts("status", service="unmarked"), {"2xx": (4, 0)})
 
 

@@ -123,7 +123,7 @@ def shows_its_state(field: Field, shop: Program) -> None:
     state = json.loads(text)
     assert state["incoming"]["limits"] == {"shop.limit#1": {"passed": 1, "refused": 2}}
     assert state["outgoing"]["flaky"]["rules"] == ["flaky.call#1"]
-    ports = {each["port"] for each in state["outgoing"]["flaky"]["instances"]}
+    ports = {instance["port"] for instance in state["outgoing"]["flaky"]["instances"]}
     assert ports == {*field.flaky.ports}
     assert (state["items"]["ssgovern:shop.yaml"], "ENC" in text) == (10, False)
     meter = "/actuator/metrics/ssgovern.limit.calls?tag=outcome:refused"
@@ -183,16 +183,16 @@ def _ordinary_work(field: Field, gateway: Program) -> tuple[list[object], set[st
             *map(user.get, ("/api/later", "/api/jobs", "/shop/jobs", "/api/call/feign/200")),
             user.get("/api/call/template/200"),
         ]
-    assert [each.status_code for each in responses] == [401, 502] + [200] * 9
+    assert [response.status_code for response in responses] == [401, 502] + [200] * 9
     varying = "date", "set-cookie"
     work: list[object] = [
         (
-            {name: value for name, value in each.headers.items() if name not in varying},
-            re.sub(r'"timestamp":"[^"]*"', "", each.text),
+            {name: value for name, value in response.headers.items() if name not in varying},
+            re.sub(r'"timestamp":"[^"]*"', "", response.text),
         )
-        for each in responses
+        for response in responses
     ]
-    return work, {name.lower() for each in field.flaky.received for name in each.headers}
+    return work, {name.lower() for message in field.flaky.received for name in message.headers}
 
 
 def obeys_rules(field: Field, gateway: Program) -> None:
@@ -238,7 +238,7 @@ def test_the_field_works_as_without_the_starter(field: Field, version: Version) 
     shop, gateway = field.start(version, "habits", *habits), field.start(version, "gateway")
     work, headers = _ordinary_work(field, gateway)
     assert work == expected
-    agents = " ".join(each.headers.get("user-agent", "") for each in field.flaky.received)
+    agents = " ".join(message.headers.get("user-agent", "") for message in field.flaky.received)
     assert "okhttp" in agents or version.is_of(4)
     assert own_headers <= headers <= own_headers | _ADDED_TO_CALLS
 
@@ -246,7 +246,7 @@ def test_the_field_works_as_without_the_starter(field: Field, version: Version) 
     times_out(field, shop)
     obeys_rules(field, gateway)
     assert "restart" not in field.publish("gateway", _routes(version, "v2"))
-    assert [get(gateway.port, f"/{each}/values")[0] for each in ("v2", "api")] == [200, 502]
+    assert [get(gateway.port, f"/{prefix}/values")[0] for prefix in ("v2", "api")] == [200, 502]
 
     field.start(version, "habits", *habits)
     with Traffic(gateway.port, "/v2/values") as traffic:
@@ -256,7 +256,9 @@ def test_the_field_works_as_without_the_starter(field: Field, version: Version) 
     assert "no longer has" not in shop.said() + gateway.said()
 
 
-@pytest.mark.parametrize("version", [each for each in OF_THE_FIELD if not each.is_of(2)], ids=str)
+@pytest.mark.parametrize(
+    "version", [version for version in OF_THE_FIELD if not version.is_of(2)], ids=str
+)
 def test_an_application_is_processed_ahead_of_time(field: Field, version: Version) -> None:
     """Regression: `process-aot` failed at a bean of the starter. This runs its processor."""
     field.publish("shop", _item(version))

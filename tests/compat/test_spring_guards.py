@@ -40,7 +40,11 @@ _BREAKER = "level: service, open-when: {in-a-row: 2}, open-for: 1h, longest: 1h"
 _TEAPOT = "answer: {status: 418, body: teapot}"
 _FACTORIES = {"boot2": "HttpComponents", "boot3": "Reactor", "boot4": "Simple Jdk Reactor"}
 """The starter's FactoryTimeoutsTest has the other request factories."""
-_GATEWAYS = [*((each, "Edge") for each in RELEASES), ("boot3", "MvcEdge"), ("boot4", "MvcEdge")]
+_GATEWAYS = [
+    *((release, "Edge") for release in RELEASES),
+    ("boot3", "MvcEdge"),
+    ("boot4", "MvcEdge"),
+]
 
 
 class Stage:
@@ -53,7 +57,7 @@ class Stage:
     def publish(self, title: str, *rules: str) -> None:
         """Replace a document, and wait until the programs obey it."""
         service, kind = title.split(".")
-        listed = ", ".join(f"{{{each}}}" for each in rules)
+        listed = ", ".join(f"{{{rule}}}" for rule in rules)
         self.spring.site.apply(f"{{kind: {kind}, service: {service}, rules: [{listed}]}}")
         self.titles.add(title)
 
@@ -174,7 +178,7 @@ def test_a_servlet_application_obeys(stage: Stage, release: str) -> None:
     stage.clear()
     a_cancelled_call_frees_its_place(stage, program)
     stage.clear()
-    factories = [f"template-{each}" for each in _FACTORIES[release].split()]
+    factories = [f"template-{part}" for part in _FACTORIES[release].split()]
     factories_time_out(stage, program, [*clients[3:], *factories])
     stage.clear()
     requests_are_limited(stage, program)
@@ -247,9 +251,9 @@ def test_only_the_start_of_a_websocket_is_a_call(stage: Stage) -> None:
         (application := web.Application()).router.add_get("/", echo)
         async with TestServer(application, port=port), aiohttp.ClientSession() as http:
             async with http.ws_connect(address) as first, http.ws_connect(address) as second:
-                for each in (first, second, first):
-                    await each.send_str("hello")
-                    assert await each.receive_str() == "hello"
+                for response in (first, second, first):
+                    await response.send_str("hello")
+                    assert await response.receive_str() == "hello"
             with pytest.raises(aiohttp.WSServerHandshakeError, match="429"):
                 await http.ws_connect(address)
 
@@ -271,15 +275,15 @@ def test_java_and_python_share_a_limit(stage: Stage) -> None:
         return passes(first, user) and not passes(second, user)
 
     stage.publish("clients.limit", "rate: 1/d, shared: true, by: 'header:x-user'")
-    users = (f"user-{each}" for each in range(10_000))
+    users = (f"user-{index}" for index in range(10_000))
     # On a busy machine, an instance may decide alone because the primary's answer is late.
     for pair in (ports, ports[::-1]):
         wait_until(lambda: refuses_a_second_call(*pair, next(users)), java.said, 60)  # noqa: B023
     stage.has_status("clients", "enforced")
 
     def holders() -> str:
-        for each in ports:
-            passes(each, "")
+        for number in ports:
+            passes(number, "")
         metrics = get(spring.http_port, "/metrics")[1].splitlines()
         return next(e for e in metrics if e.startswith("ssgovern_quota_shares")).split()[-1]
 
@@ -296,7 +300,7 @@ def test_java_and_python_share_a_limit(stage: Stage) -> None:
 def has_in_sentinel(program: Program, *expected: str) -> None:
     def resources() -> list[str]:
         rules = get(program.port, "/sentinel")[1].split("resource=")[1:]
-        return sorted(each.partition(",")[0] for each in rules)
+        return sorted(rule.partition(",")[0] for rule in rules)
 
     wait_until(lambda: resources() == sorted(expected), lambda: str(resources()), 60)
 

@@ -107,7 +107,7 @@ class Shop:
         return program.said()
 
     def cached(self) -> str:
-        return "".join(each.read_text() for each in self.folder.glob("cache/*/*"))
+        return "".join(path.read_text() for path in self.folder.glob("cache/*/*"))
 
 
 def beans(program: Program) -> Any:
@@ -167,8 +167,8 @@ def test_items_reach_the_beans_in_order(shop: Shop, release: str) -> None:
     until_titled(program, "trolley")
 
     documents = "{cart.title: all, pool.size: 7}\n---\n" + "\n---\n".join(
-        f"{{spring.config.activate.on-profile: {each}, cart.title: for {each}}}"
-        for each in ("prod", "test")
+        f"{{spring.config.activate.on-profile: {profile}, cart.title: for {profile}}}"
+        for profile in ("prod", "test")
     )
     assert "on-profile" not in shop.publish("cart.yaml", documents)
     assert beans(program).items() >= {"title": "for prod", "debug": False}.items()
@@ -306,7 +306,7 @@ def test_no_secret_shows(shop: Shop, release: str) -> None:
     assert "own file" in shown[1], "other values are shown"
     log = program.said()
     # Spring's debug log has the body of this test's own request.
-    shown += [each for each in log.splitlines() if "Writing [" not in each]
+    shown += [line for line in log.splitlines() if "Writing [" not in line]
     for bad in ("pool.size", "cart.limit"):
         shown.append(shop.publish("cart.secrets.yaml", f"{bad}: {_SECRET}", "--wait 30", code=1))
         shown.append(failure := shop.fails(release, imports))
@@ -315,10 +315,10 @@ def test_no_secret_shows(shop: Shop, release: str) -> None:
     assert "pool.url" in shop.cached()
     hidden = _SECRET, _ROTATED
     lines = "\n".join(shown).splitlines()
-    assert not [each for each in lines if any(secret in each for secret in hidden)]
+    assert not [line for line in lines if any(secret in line for secret in hidden)]
     assert shop.spring.token not in shown[1]
     audit = shop.run("audit --limit 500").splitlines()
-    assert [each for each in audit if shop.spring.token.split("_")[1] in each and "secret" in each]
+    assert [line for line in audit if shop.spring.token.split("_")[1] in line and "secret" in line]
 
 
 def test_a_start_names_what_is_missing(shop: Shop) -> None:
@@ -360,7 +360,7 @@ def test_it_outlives_nodes_with_tls(tmp_path: Path, release: str) -> None:
     settings = (
         f"ssgovern.tls-ca={papers.ca}" if release == "boot2" else "ssgovern.ssl-bundle=nodes",
         f"spring.ssl.bundle.pem.nodes.truststore.certificate=file:{papers.ca}",
-        f"ssgovern.server={','.join(f'127.0.0.1:{each}' for each in ports.values())}",
+        f"ssgovern.server={','.join(f'127.0.0.1:{port}' for port in ports.values())}",
     )
 
     async def until_whole() -> None:

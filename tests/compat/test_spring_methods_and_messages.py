@@ -53,7 +53,7 @@ class Shop(NamedTuple):
         """Send a message through Python to a listener, and return what the listeners have seen."""
         self.get("send", lane, by=by, text=f"{self.release}-{to}", to="relay")
         wait_until(
-            lambda: any(each.startswith(last) for each in self.get("seen").json()),
+            lambda: any(line.startswith(last) for line in self.get("seen").json()),
             self.program.said,
             START_S,
         )
@@ -68,7 +68,7 @@ class Running(NamedTuple):
     def shop(self, release: str, *settings: str, resilience4j: bool = False) -> Shop:
         target = BUILT / release / "target"
         jars = [*target.glob("dependency/*")]
-        jars = [each for each in jars if resilience4j or "resilience4j" not in each.name]
+        jars = [jar for jar in jars if resilience4j or "resilience4j" not in jar.name]
         path = ":".join(map(str, [target / "classes", *sorted(jars)]))
         prefix = "feign" if release == "boot2" else "spring.cloud.openfeign"
         program = self.spring.spring(
@@ -145,7 +145,7 @@ def test_guarded_methods_obey_rules(shop: Shop) -> None:
     assert shop.get("plain/ann", "bean").text == "bean for findUser"
     assert shop.get("plain/ann", "unfit").text == "guest by switch"
     assert "ignores the answer of mysql.switch#unfit" in shop.program.said()
-    found = [shop.get(f"plain/{each}").text for each in ("ann", "broken", "broken", "ann")]
+    found = [shop.get(f"plain/{name}").text for name in ("ann", "broken", "broken", "ann")]
     assert found == ["ann", "failed", "failed", "guest by breaker"]
 
 
@@ -154,7 +154,7 @@ def test_the_status_counts_java_like_python(running: Running, shop: Shop) -> Non
 
     def statuses() -> list[tuple[str, int]]:
         found = json.loads(running.spring.site.run("rules followers mysql --json"))["statuses"]
-        return [(each["status"], len(each["enforcing"])) for each in found]
+        return [(status["status"], len(status["enforcing"])) for status in found]
 
     wait_until(lambda: statuses() == [("enforced", 2)] * 5, lambda: str(statuses()), 60)
 

@@ -39,11 +39,11 @@ def _route(exchange: Exchange) -> str:
 def _fields(value: object, path: str) -> Iterator[str]:
     """Yield the path and the type of each value in a body, and the features themselves."""
     if isinstance(value, dict):
-        for name, each in value.items():
-            yield from _fields(each, f"{path}.{name}")
+        for name, element in value.items():
+            yield from _fields(element, f"{path}.{name}")
     elif isinstance(value, list):
-        for each in value:
-            yield from _fields(each, f"{path}[]")
+        for element in value:
+            yield from _fields(element, f"{path}[]")
     elif path.endswith(".features[]"):
         yield f"{path} {str(value).partition(':')[0]}"
     else:
@@ -52,9 +52,9 @@ def _fields(value: object, path: str) -> Iterator[str]:
 
 def _sent(exchanges: list[Exchange]) -> set[str]:
     return {
-        each
-        for one in exchanges
-        for each in (_route(one), *_fields(one.request, f"{_route(one)} "))
+        name
+        for exchange in exchanges
+        for name in (_route(exchange), *_fields(exchange.request, f"{_route(exchange)} "))
     }
 
 
@@ -73,7 +73,7 @@ def _real_starter(installation: Installation, balancer: RecordingBalancer) -> Pr
     settings = {
         "server.port": (own_port := free_port()),
         "spring.application.name": _PROGRAM.service.name,
-        "spring.config.import": ",".join(f"ssgovern:{each}" for each in _PROGRAM.items),
+        "spring.config.import": ",".join(f"ssgovern:{item}" for item in _PROGRAM.items),
         "cart.stock": _CALLEE.name,
         "ssgovern.server": balancer.address,
         "ssgovern.token": installation.team_tokens[_PROGRAM.service.team],
@@ -112,9 +112,11 @@ async def _record(place: Place, web_port: int) -> list[tuple[list[Exchange], int
                 await _rest(real)
                 await registry.register(_CALLEE.name, host=HOST, port=free_port())
                 await _rest(real)
-                before = [(len(it.exchanges), it.pings) for it in (real, modelled)]
+                before = [
+                    (len(balancer.exchanges), balancer.pings) for balancer in (real, modelled)
+                ]
                 await _rest(real)
-                after = [(len(it.exchanges), it.pings) for it in (real, modelled)]
+                after = [(len(balancer.exchanges), balancer.pings) for balancer in (real, modelled)]
                 assert [count for count, _ in after] == [count for count, _ in before], "only pings"
                 assert (fleet.unserved, fleet.failures, fleet.losses) == (set(), {}, {})
             finally:

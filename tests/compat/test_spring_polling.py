@@ -61,7 +61,10 @@ def until_more(balancer: RecordingBalancer, route: str, count: int) -> None:
 
 def until_at_rest(balancer: RecordingBalancer) -> None:
     def rests() -> bool:
-        return ["state" in each.request for each in balancer.of("all")[-2:]] == [False, False]
+        return ["state" in exchange.request for exchange in balancer.of("all")[-2:]] == [
+            False,
+            False,
+        ]
 
     wait_until(rests, lambda: balancer.exchanges[-9:], START_S)
 
@@ -81,7 +84,7 @@ def pollers(port: int, count: int) -> Iterator[None]:
                 await asyncio.sleep(0.5)
                 continue
             served.add(program)
-            applied = next((each["tag"] for each in response.json()["services"]), applied)
+            applied = next((service["tag"] for service in response.json()["services"]), applied)
         await http.post(
             f"{_FOLLOWING}/all", json={"id": program, "serial": serial + 1, "state": {}}
         )
@@ -121,13 +124,13 @@ def test_at_rest_there_is_one_connection_and_one_request(
     before = len(balancer.exchanges)
     until_more(balancer, "all", 4)
     rest = [exchange for exchange in balancer.exchanges[before:] if exchange.route != "stream"]
-    assert {(each.route, each.connection, *(each.request or ())) for each in rest} == {
-        ("all", rest[0].connection, "id", "serial")
-    }
+    assert {
+        (exchange.route, exchange.connection, *(exchange.request or ())) for exchange in rest
+    } == {("all", rest[0].connection, "id", "serial")}
     assert [*balancer.connections] == [rest[0].connection]
     assert len(spring.instances("cart")) == 1
     assert "1 program has it" in publish(spring, "trolley")
-    assert [each.request["id"] for each in balancer.of("items")] == [rest[0].request["id"]]
+    assert [exchange.request["id"] for exchange in balancer.of("items")] == [rest[0].request["id"]]
     assert "cart (Spring, " in spring.site.run("doctor").partition("drops the header Upgrade")[2]
     [warning] = [
         line for line in program.stop().splitlines() if ".nodes." in line and "WARN" in line
@@ -158,15 +161,20 @@ def test_a_large_list_arrives_as_its_changes(
         asked["services"] = [{"service": "stock"}]
         url = f"http://127.0.0.1:{spring.http_port}/{_FOLLOWING}?wait=30s"
         (whole,) = httpx.post(url, json=asked, timeout=START_S).json()["services"]
-        files = (json.loads(each.read_text()) for each in folder.glob("*/*.json"))
-        (kept,) = (each for each in files if "service" in each and each["service"] == "stock")
+        files = (json.loads(path.read_text()) for path in folder.glob("*/*.json"))
+        (kept,) = (file for file in files if "service" in file and file["service"] == "stock")
         assert kept == {name: whole[name] for name in whole.keys() - {"since", "removed"}}
-        responses = [each.response for each in balancer.of("all") if each.status]
-    sent = [each for one in responses for each in one["services"] if each["service"] == "stock"]
+        responses = [exchange.response for exchange in balancer.of("all") if exchange.status]
+    sent = [
+        service
+        for response in responses
+        for service in response["services"]
+        if service["service"] == "stock"
+    ]
     assert not sent[0].get("since")
     assert len(sent[0]["instances"]) == 200
-    assert sum(len(each["instances"]) for each in sent[1:]) == 2
-    assert [name for each in sent[1:] for name in each["removed"]] == ["127.0.0.1:9100"]
+    assert sum(len(change["instances"]) for change in sent[1:]) == 2
+    assert [name for change in sent[1:] for name in change["removed"]] == ["127.0.0.1:9100"]
 
 
 def test_a_full_node_holds_back_only_a_start_without_a_cache(
@@ -180,8 +188,8 @@ def test_a_full_node_holds_back_only_a_start_without_a_cache(
         wait_until(lambda: "limits.polling_programs_max" in program.said(), program.said, START_S)
         wait_until(lambda: "registers once" in program.said(), program.said, START_S)
         until_more(balancer, "all", 2)
-        assert {each.status for each in balancer.of("all")[:-1]} == {503}
-        assert not [each for each in balancer.exchanges if each.method == "PUT"]
+        assert {exchange.status for exchange in balancer.of("all")[:-1]} == {503}
+        assert not [exchange for exchange in balancer.exchanges if exchange.method == "PUT"]
         assert not spring.instances("cart")
     program.registered()
     assert get(program.port, "/template/stock")[0] == 200
@@ -228,15 +236,18 @@ def test_an_application_moves_to_a_returned_node(spring: SpringSite, tmp_path: P
             balancer.targets = [ports[3], ports[1]]
 
             def has_moved() -> bool:
-                return any(each.target == ports[3] and each.status for each in balancer.of("all"))
+                return any(
+                    exchange.target == ports[3] and exchange.status
+                    for exchange in balancer.of("all")
+                )
 
             wait_until(has_moved, cluster.nodes[1].said, START_S)
         until_at_rest(balancer)
         polls = balancer.of("all")
-        first = next(at for at, each in enumerate(polls) if each.target == ports[3])
+        first = next(at for at, exchange in enumerate(polls) if exchange.target == ports[3])
         assert polls[first - 1].response["move"]
         assert polls[first].request["state"]["last_node"] == 1
-        assert {each.target for each in polls[first:]} == {ports[3]}
+        assert {exchange.target for exchange in polls[first:]} == {ports[3]}
         assert "1 program has it" in publish(spring, "trolley")
         assert program.said().count(": registered ") == 1
         assert "cannot follow" not in program.said()

@@ -77,7 +77,7 @@ def test_a_refusal_follows_a_controllers_policy(
 def test_the_application_answers_refusals(spring: SpringSite, release: str, main: str) -> None:
     """One handler answers for every kind of rule, unless the rule has an answer."""
     routes = route_to_stock(release, main, "flaky") if "Edge" in main else []
-    routes = [each.replace("/**", "/{status:[0-9]+}") for each in routes]
+    routes = [route.replace("/**", "/{status:[0-9]+}") for route in routes]
     own = "ssgovern.refusals=throw", "probe.filter=true"
     web = spring.probe(release, main, *_SETTINGS, *own, *routes).registered()
 

@@ -36,7 +36,7 @@ pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 
 _SETTINGS = "spring.application.version=v7", "ssgovern.report.interval=1s"
 _TRACE, _SENDER = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
-_GATEWAYS = [*((each, "Edge") for each in RELEASES), ("boot3", "MvcEdge")]
+_GATEWAYS = [*((release, "Edge") for release in RELEASES), ("boot3", "MvcEdge")]
 _SHOWN_S = 60
 
 
@@ -129,12 +129,12 @@ def the_failure_has_its_trace_and_exception(watched: Watched, name: str) -> None
         found: list[dict[str, Any]] = watched.ask("logs", service=name, limit=1000)["logs"]
         return found
 
-    [line] = [each for each in lines() if "no price" in str(each)]
+    [line] = [record for record in lines() if "no price" in str(record)]
     assert line["attributes"]["exception.type"] == "java.lang.ArithmeticException"
     assert "at probe.Reported.boom" in line["attributes"]["exception.stacktrace"]
     [span] = watched.ask(f"traces/{line['trace_id']}")["spans"]
     assert (span["name"], span["failed"]) == ("GET /boom", True)
-    bodies = [each["body"] for each in lines()]
+    bodies = [record["body"] for record in lines()]
     assert "few left of name-19 书" in bodies
     assert "selling" not in bodies
 
@@ -143,12 +143,12 @@ def the_trace_is_passed_on(watched: Watched, app: Program, path: str) -> None:
     parent = f"00-{_TRACE}-{_SENDER}-01"
     assert watched.call(app, path, traceparent=parent, tracestate="a=b") == 200
     sent = watched.flaky.received[-1].headers
-    [(_, trace, span, flags)] = [each.split("-") for each in sent.get_all("traceparent", [])]
+    [(_, trace, span, flags)] = [value.split("-") for value in sent.get_all("traceparent", [])]
     assert (trace, flags, sent["tracestate"]) == (_TRACE, "01", "a=b")
 
     def grandparent() -> str | None:
         spans = watched.ask(f"traces/{_TRACE}").get("spans", [])
-        parents = {each["span_id"]: each["parent_id"] for each in spans}
+        parents = {member["span_id"]: member["parent_id"] for member in spans}
         return parents.get(parents.get(span, ""))
 
     becomes(grandparent, _SENDER)
@@ -156,7 +156,7 @@ def the_trace_is_passed_on(watched: Watched, app: Program, path: str) -> None:
 
 def sold(watched: Watched, name: str) -> list[float]:
     metrics = watched.ask("app-metrics", service=name, name="shop.sold")["metrics"]
-    return [round(line["total"]["count"]) for each in metrics for line in each["lines"]]
+    return [round(line["total"]["count"]) for metric in metrics for line in metric["lines"]]
 
 
 @pytest.mark.parametrize(
@@ -170,9 +170,9 @@ def test_a_servlet_application_is_shown(watched: Watched, release: str, logging:
     the_failure_has_its_trace_and_exception(watched, name)
     the_trace_is_passed_on(watched, app, "/flaky/feign/200")
     becomes(lambda: sold(watched, name), [20])
-    listed = {each["name"] for each in watched.ask("app-metrics", service=name)["metrics"]}
+    listed = {metric["name"] for metric in watched.ask("app-metrics", service=name)["metrics"]}
     assert "shop.packing" in listed
-    assert not [each for each in listed if each.startswith(("http.", "jvm.", "tomcat."))]
+    assert not [metric for metric in listed if metric.startswith(("http.", "jvm.", "tomcat."))]
     [runtime] = watched.ask("runtimes", service=name)["runtimes"]
     for sample in ("jvm.memory.used_after_last_gc", "jvm.gc.duration.sum", "jvm.thread.count"):
         assert sample in json.dumps(runtime)
@@ -207,7 +207,7 @@ def test_a_gateway_is_shown(watched: Watched, release: str, main: str) -> None:
     ]
     edge = watched.spring.probe(release, main, *_SETTINGS, *settings).registered()
     the_trace_is_passed_on(watched, edge, "/api/ann/200")
-    statuses = [watched.call(edge, each) for each in ("/api/bob/500", "/fixed/200", "/nothing")]
+    statuses = [watched.call(edge, path) for path in ("/api/bob/500", "/fixed/200", "/nothing")]
     assert statuses == [500, 200, 404]
     routes = {"GET /api/**": (2, 1), "GET /fixed/**": (1, 0), "GET {other}": (1, 0)}
     becomes(lambda: watched.counts(service=name), routes)
@@ -244,7 +244,7 @@ def test_rules_settings_and_a_killed_collector(watched: Watched) -> None:
     watched.collector.start()
     becomes(lambda: watched.counts("service", service="till"), {"till": (5, 0)})
     [counted] = watched.ask("rules", service="till")["counts"]
-    passed, refused = (sum(each[at] for each in counted["points"]) for at in (1, 2))
+    passed, refused = (sum(point[at] for point in counted["points"]) for at in (1, 2))
     assert (counted["rule"], passed, refused) == ("till.limit#few", 3, 2)
     # Without Actuator, the class Metrics has no registry of its own.
     becomes(lambda: sold(watched, "till"), [3])
@@ -288,9 +288,9 @@ def test_dubbo_is_counted_and_traced(watched: Watched) -> None:
     assert watched.call(program, "/dubbo", traceparent=f"00-{trace}-{_SENDER}-01") == 200
     becomes(lambda: len(watched.ask(f"traces/{trace}").get("spans", [])), 5)
     spans, parent, names = watched.ask(f"traces/{trace}")["spans"], _SENDER, []
-    while children := [each for each in spans if each["parent_id"] == parent]:
+    while children := [recorded for recorded in spans if recorded["parent_id"] == parent]:
         parent = children[0]["span_id"]
-        names += (each["name"] for each in children)
+        names += (child["name"] for child in children)
     assert names == ["GET /dubbo", *["/com.shop.Relay/pass"] * 2, *["GET /hop"] * 2]
     expected = {"/com.shop.Relay/pass": (2, 0), "GET /hop": (2, 0)}
     becomes(lambda: watched.counts(service="stock", caller="stock"), expected)
@@ -311,8 +311,8 @@ def test_micrometers_trace_is_continued(watched: Watched, bridge: str) -> None:
     routes = {"GET /flaky/{client}/{script}": (1, 1), "GET /sell/item/{name}": (1, 0)}
     assert watched.counts(service=name) == routes
     found = watched.ask(f"traces/{trace}")
-    assert [each["kind"] for each in found["spans"]].count("server") == 1
-    assert [each["level"] for each in found["logs"]] == ["error"]
+    assert [recorded["kind"] for recorded in found["spans"]].count("server") == 1
+    assert [log["level"] for log in found["logs"]] == ["error"]
 
 
 @pytest.mark.skipif(not is_installed("java"), reason="OpenTelemetry's agent is not installed")
@@ -331,10 +331,10 @@ def test_beside_the_agent_everything_counts_once(watched: Watched, share: str) -
     traces = partial(watched.ask, "traces", service=name, route="/boom", failed=True)
     becomes(lambda: len(traces()["traces"]), 1)
     lines = partial(watched.ask, "logs", service=name, limit=1000)
-    becomes(lambda: [each["body"] for each in lines()["logs"]].count("few left of name-19 书"), 1)
+    becomes(lambda: [log["body"] for log in lines()["logs"]].count("few left of name-19 书"), 1)
     assert (watched.counts(service=name), watched.counts("service", caller=name)) == counted
     runtimes = watched.ask("runtimes", service=name)["runtimes"]
-    assert [each["instance"] for each in runtimes] == [f"127.0.0.1:{app.port}"]
+    assert [runtime["instance"] for runtime in runtimes] == [f"127.0.0.1:{app.port}"]
 
 
 @pytest.mark.skipif(not is_installed("java"), reason="OpenTelemetry's agent is not installed")

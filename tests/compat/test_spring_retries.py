@@ -92,9 +92,9 @@ def obeys_retries(caller: Caller) -> None:
     assert caller.tries("GET", "503", **{"ssg-attempt": "2"}) == (False, 1), caller.url
     assert caller.tries("POST", "503-200", b"pay") == (False, 1), caller.url
     assert caller.tries("PUT", "reset-503-200", _BODY) == (True, 3), caller.url
-    assert {(each.body, each.headers.get_content_type()) for each in caller.flaky.received} == {
-        (_BODY, "text/plain")
-    }
+    assert {
+        (message.body, message.headers.get_content_type()) for message in caller.flaky.received
+    } == {(_BODY, "text/plain")}
 
 
 def survives_a_dead_instance(spring: SpringSite, caller: Caller) -> None:
@@ -103,7 +103,7 @@ def survives_a_dead_instance(spring: SpringSite, caller: Caller) -> None:
 
     def has_met_it() -> bool:
         assert caller.send("POST", "200", b"pay").text == "200"
-        assert [each.body for each in caller.flaky.received] == [b"pay"]
+        assert [message.body for message in caller.flaky.received] == [b"pay"]
         return caller.flaky.received[0].headers["ssg-attempt"] == "2"
 
     try:

@@ -94,7 +94,9 @@ def test_new_instances_are_pushed_and_confirmed(spring):
             wanted = balancer.heartbeats + 12
             wait_until(lambda: balancer.heartbeats >= wanted, seconds=START_S)
             added = [registry.register("stock", host="127.0.0.1", port=port) for port in (1, 2, 3)]
-            wait_until(lambda: any("applied_ago_ms" in it.request for it in balancer.of("all")))
+            wait_until(
+                lambda: any("applied_ago_ms" in exchange.request for exchange in balancer.of("all"))
+            )
             for registration in added:
                 assert registry.drain("stock", registration.instance.id, timeout=START_S).complete
             assert [get(program.port, "/template/stock")[0] for _ in range(8)] == [200] * 8
@@ -110,8 +112,10 @@ def test_one_connection_carries_everything_and_may_be_cut(spring):
         program = cart(spring, balancer.address, _IMPORT, main="Clients")
         assert get(program.port, "/template/stock")[0] == 200
         assert "1 program has it" in publish(spring, "trolley")
-        requests = [it.route for it in balancer.exchanges if it.method != "MESSAGE"]
-        assert [it for it in requests if it != "cart"] == ["items", "stream"]
+        requests = [
+            exchange.route for exchange in balancer.exchanges if exchange.method != "MESSAGE"
+        ]
+        assert [request for request in requests if request != "cart"] == ["items", "stream"]
         assert "changes" in balancer.of("all")[-1].request["poll"]
         for _ in range(3):
             streams = len(balancer.of("stream"))

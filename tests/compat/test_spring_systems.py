@@ -88,7 +88,9 @@ def test_the_jar_neither_uses_nor_replaces_the_applications_jackson() -> None:
     # The starter recognises the exceptions of the application's Jackson by their names.
     assert b"com.fasterxml.jackson: " in classes["io/ssgovern/spring/servers/FailureOrigins.class"]
     dependencies = re.findall("(?s)<dependency>.*?</dependency>", pom)
-    [inherited] = [each for each in dependencies if not re.search("<scope>|<optional>", each)]
+    [inherited] = [
+        dependency for dependency in dependencies if not re.search("<scope>|<optional>", dependency)
+    ]
     assert "spring-cloud-starter-loadbalancer" in inherited
 
 
@@ -99,13 +101,13 @@ def test_a_rolling_restart_loses_no_call(spring: SpringSite, release: str) -> No
     first = spring.probe(release, "Clients", exposed, having="actuator")
     second = spring.probe(release, "Clients")
     caller = spring.probe(release, "Clients", "spring.application.name=caller")
-    for each in (first, second, caller):
-        assert "ERROR" not in each.registered().said()
+    for program in (first, second, caller):
+        assert "ERROR" not in program.registered().said()
     assert get(first.port, "/self/x") == (200, f"http://127.0.0.1:{first.port}")
     url = f"http://127.0.0.1:{first.port}/actuator/serviceregistry"
     with ExitStack() as stack:
         paths = [f"/{client}/clients" for client in ("template", "web")]
-        loads = [stack.enter_context(Traffic(caller.port, each)) for each in paths]
+        loads = [stack.enter_context(Traffic(caller.port, path)) for path in paths]
         for status, count in (("DOWN", 1), ("UP", 2)):
             httpx.post(url, json={"status": status}, timeout=START_S).raise_for_status()
             assert len(spring.instances("clients")) == count
@@ -168,13 +170,13 @@ def test_the_lane_survives_wrappers(spring: SpringSite, release: str, wrapper: s
     for headers, expected in [(_IN_GRAY, _GRAY), ({}, _BASE)] * 8:
         # Resilience4j ends a call after a second, which a first call can take.
         answers = (get(caller.port, "/feign/stock", **headers) for _ in range(60))
-        assert next(each for each in answers if each[0] == 200) == expected
+        assert next(answer for answer in answers if answer[0] == 200) == expected
 
 
 @both
 def test_a_route_for_a_deleted_balancer_fails(spring: SpringSite, release: str) -> None:
     """Regression: Spring answered such a route with an empty 200, and called nobody."""
-    route = [each.replace("lb://", "grayLb://") for each in route_to_stock(release)]
+    route = [setting.replace("lb://", "grayLb://") for setting in route_to_stock(release)]
     gateway = spring.probe(release, "Edge", *route).registered()
     assert get(gateway.port, "/anything")[0] == 503
     assert "no filter handles grayLb://; write its uri as lb://stock" in gateway.said()
@@ -187,7 +189,7 @@ def test_spring_boot_admin_finds_later_services(spring: SpringSite, release: str
 
     def statuses() -> dict[str, str]:
         listed = json.loads(get(admin.port, "/applications", accept="application/json")[1])
-        return {each["name"]: each["status"] for each in listed}
+        return {rule["name"]: rule["status"] for rule in listed}
 
     wait_until(lambda: "stock" in statuses(), admin.said, START_S)
     management = f"management.server.port={free_port()}", "management.server.address=127.0.0.1"

@@ -73,10 +73,10 @@ def test_a_wrong_ca_is_refused_and_the_application_runs(spring: SpringSite, tmp_
 
         def logged() -> str:
             files = spring.site.path.glob("logs/nacos/*.log")
-            return program.said() + "".join(each.read_text() for each in files)
+            return program.said() + "".join(file.read_text() for file in files)
 
         wait_until(lambda: "SSLHandshakeException" in logged(), logged, START_S)
         # By then the client has tried to log a failed request with its headers.
         wait_until(lambda: "Client not connected" in logged(), logged, START_S)
         assert get(program.port, "/sentinel") == (200, "[]")
-        assert not [each for each in logged().splitlines() if spring.token in each]
+        assert not [line for line in logged().splitlines() if spring.token in line]

@@ -74,7 +74,7 @@ def claims_end_at(port: int, flaky: ScriptedService, *paths: str, keeps_baggage:
         url, body = f"http://127.0.0.1:{port}{path}", b"x" * 9000 * (method == "PUT")
         httpx.request(method, url, headers=headers, content=body, timeout=60, trust_env=False)
         assert flaky.received[-1].headers["traceparent"], "the tracing library is at work"
-        return "".join(str(each.headers) for each in flaky.received)
+        return "".join(str(message.headers) for message in flaky.received)
 
     for path in paths:
         for method in ("GET", "PUT"):
@@ -112,15 +112,15 @@ def test_an_edge_with_the_agent(traced: Traced, release: str, main: str) -> None
     edge = spring.probe(release, main, *settings, traced_to=traced.collector.port).registered()
     paths = ["/200", "/503-200", "/fixed/200"]
     if main == "Clients":
-        paths = [f"/flaky/{each}/503-200" for each in ("feign", "web", "template")]
+        paths = [f"/flaky/{client}/503-200" for client in ("feign", "web", "template")]
     claims_end_at(edge.port, traced.flaky, *paths, keeps_baggage=True)
 
     def counted() -> set[str]:
         url = f"http://127.0.0.1:{spring.http_port}/api/v1/telemetry/breakdown"
         asked = {"service": service, "by": "instance"}
         found = httpx.get(url, params=asked, timeout=60, trust_env=False)
-        return {each["name"] for each in found.raise_for_status().json()["groups"]}
+        return {group["name"] for group in found.raise_for_status().json()["groups"]}
 
     wait_until(lambda: bool(counted()), edge.said, START_S)
-    assert counted() == {each["id"] for each in spring.instances(service)}
+    assert counted() == {instance["id"] for instance in spring.instances(service)}
     assert counted() == {f"127.0.0.1:{edge.port}"}

@@ -45,7 +45,11 @@ _CALLS_IN_A_ROW = 20
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StockSite]:
-    is_built = all((BUILT / each.name).exists() for each in chosen() if each.name != "python")
+    is_built = all(
+        (BUILT / application.name).exists()
+        for application in chosen()
+        if application.name != "python"
+    )
     if not (is_built and shutil.which("haproxy") and shutil.which("nft")):
         pytest.skip("needs Java, Go, haproxy and nft")
     with ExitStack() as stack:
@@ -96,8 +100,8 @@ def test_the_least_rights_are_enough(site: StockSite) -> None:
     site.assert_guards_act()
     logs = (path for node in site.cluster.nodes.values() for path in node.data_dir.glob("audit*"))
     entries = [line for path in logs for line in path.read_text().splitlines()]
-    assert any("service.default." in each for each in entries), "the audit log is read"
-    refusals = [each for each in entries if re.search("(?i)lacks the right|denied", each)]
+    assert any("service.default." in entry for entry in entries), "the audit log is read"
+    refusals = [entry for entry in entries if re.search("(?i)lacks the right|denied", entry)]
     assert not refusals, "\n".join(refusals)
 
 
@@ -223,13 +227,13 @@ def start_successors(site: StockSite) -> list[Process]:
 
     def is_called(process: Process) -> bool:
         successor = site.processes[process.application.name]
-        hosts = {each: {host for _, host in [*successor.watch.answers[each]]} for each in CALLS}
+        hosts = {call: {host for _, host in [*successor.watch.answers[call]]} for call in CALLS}
         # Dubbo gives a new provider few calls, so only Feign must have reached both.
         has_dubbo_come = process.host in hosts["dubbo"] or not process.application.is_alibaba
         return {process.host, successor.host} <= hosts["call"] and has_dubbo_come
 
     def uncalled() -> list[str]:
-        return [each.application.name for each in old if not is_called(each)]
+        return [old_process.application.name for old_process in old if not is_called(old_process)]
 
     wait_until(lambda: not uncalled(), uncalled, WAIT_S_MAX)
     site.until_well()
@@ -249,7 +253,7 @@ def until_only_successors_answer(site: StockSite, since_s: float) -> None:
         return moved and process.watch.shown["own"] == f"{process.host}:8080"
 
     def lagging() -> list[str]:
-        return [name for name, each in site.processes.items() if not has_moved(each)]
+        return [name for name, process in site.processes.items() if not has_moved(process)]
 
     wait_until(lambda: not lagging(), lagging, WAIT_S_MAX)
 
@@ -262,7 +266,7 @@ def test_a_stop_under_calls(site: StockSite, measured: list[str]) -> None:
         site.stop(old)
         site.repaired_s = [time.monotonic()]
         until_only_successors_answer(site, began_s)
-        assert not [each.application.name for each in old if site.instances_of(each)]
+        assert not [process.application.name for process in old if site.instances_of(process)]
         site.until_well()
 
 
@@ -290,7 +294,7 @@ def secrets_in(site: StockSite, text: str) -> list[str]:
         # A token's id is public, so its last part alone is the secret.
         return secret[-24:], base64.b64encode(f"shop:{secret}".encode()).decode()
 
-    return [name for name, each in site.secrets.items() if any(f in text for f in forms(each))]
+    return [name for name, secret in site.secrets.items() if any(f in text for f in forms(secret))]
 
 
 def leaks_of_actuator(site: StockSite) -> dict[str, list[str]]:

@@ -19,7 +19,7 @@ def test_a_page_shows_the_settings(name: str, language: str) -> None:
 
 def test_every_file_of_settings_has_a_page() -> None:
     """Only the file that opens Actuator's endpoints is not in the manual."""
-    used = {name for each in ALL for name in each.settings.split()}
+    used = {name for application in ALL for name in application.settings.split()}
     assert used == PAGE_OF_SETTINGS.keys()
     assert {path.stem for path in SOURCES.glob("**/*.properties")} == {*used, "actuator"}
     assert settings("actuator").splitlines() == [
@@ -40,7 +40,7 @@ def test_the_page_shows_the_options_for_go_and_python(language: str) -> None:
     assert set(re.findall(r"\.(\w+)\(", builder)) == options
 
 
-@pytest.mark.parametrize("application", ALL, ids=lambda each: each.name)
+@pytest.mark.parametrize("application", ALL, ids=lambda application: application.name)
 def test_both_pages_grant_the_same_rights(application: Application) -> None:
     """The applications run with the options that the page shows in both languages."""
     assert "--uses" in application.needs()

@@ -92,7 +92,7 @@ def test_a_program_reports_as_its_instance(language: str, stack: ExitStack, tmp_
     assert [(e["name"], e["version"]) for e in served()] == [(f"127.0.0.1:{port}", "v2, beta")]
     runtimes = partial(node.get, "runtimes?namespace=prod")
     names = "process.memory.usage", "jvm.memory.used" if language == "java" else ""
-    wait_until(lambda: all(each in str(runtimes()) for each in names), runtimes, START_S_MAX)
+    wait_until(lambda: all(name in str(runtimes()) for name in names), runtimes, START_S_MAX)
     assert len(runtimes()["runtimes"]) == 1
     old = file.read_text().strip()
     grant()

@@ -104,13 +104,15 @@ def test_services_and_edges_appear(watched: Watched) -> None:
     wait_until(lambda: watched.edges() == dict.fromkeys(hops, CALLS), watched.edges, 20)
     wait_until(lambda: all(e["calls"] == CALLS for e in watched.get("services")["services"]))
     graph = watched.get("topology")
-    assert [each["errors"] for each in graph["edges"]] == [1] * len(CHAIN)
-    served = {each["service"]: (each["calls"], each["errors"]) for each in graph["services"]}
+    assert [edge["errors"] for edge in graph["edges"]] == [1] * len(CHAIN)
+    served = {
+        service["service"]: (service["calls"], service["errors"]) for service in graph["services"]
+    }
     assert served == dict.fromkeys(CHAIN, (CALLS, 1))
 
     def routes() -> list[str]:
-        found = (watched.get(f"breakdown?service={each}") for each in ("cart", "orders"))
-        return [group["name"] for each in found for group in each["groups"]]
+        found = (watched.get(f"breakdown?service={service}") for service in ("cart", "orders"))
+        return [group["name"] for answer in found for group in answer["groups"]]
 
     wait_until(lambda: routes() == ["GET /orders/{id}", "GET /orders"], routes, 20)
 
@@ -122,17 +124,17 @@ def test_a_trace_crosses_all_programs_with_their_logs(watched: Watched) -> None:
         return watched.get(f"traces/{TRACE_ID}")
 
     def has(part: str) -> bool:
-        return len({each["service"] for each in trace().get(part, ())}) == len(CHAIN)
+        return len({span["service"] for span in trace().get(part, ())}) == len(CHAIN)
 
     wait_until(lambda: has("spans") and has("logs"), trace, 20)
-    children = {each["parent_id"]: each for each in trace()["spans"]}
+    children = {span["parent_id"]: span for span in trace()["spans"]}
     chain = [children.pop("b7ad6b7169203331")]
     while children:
         chain.append(children.pop(chain[-1]["span_id"]))
-    servers = [each["service"] for each in chain if each["kind"] == "server"]
+    servers = [span["service"] for span in chain if span["kind"] == "server"]
     assert servers == CHAIN
-    assert all(each["failed"] for each in chain)
-    assert {(each["service"], each["level"], each["body"]) for each in trace()["logs"]} == {
+    assert all(span["failed"] for span in chain)
+    assert {(log["service"], log["level"], log["body"]) for log in trace()["logs"]} == {
         ("gateway", "info", "/orders/bad 500"),
         ("web", "info", "got /orders/bad"),
         ("cart", "warning", "passing on bad"),
@@ -147,7 +149,7 @@ def test_runtimes_are_sampled_and_nothing_is_lost(watched: Watched) -> None:
         return watched.get("runtimes")["runtimes"]
 
     names = "jvm.memory.used", "go.memory.used", "go.goroutine.count"
-    wait_until(lambda: all(each in str(runtimes()) for each in names), runtimes, 20)
-    assert [each["service"] for each in runtimes()] == ["cart", "orders"]
+    wait_until(lambda: all(name in str(runtimes()) for name in names), runtimes, 20)
+    assert [runtime["service"] for runtime in runtimes()] == ["cart", "orders"]
     [collector] = watched.collectors(1)
-    assert {(each["what"], each["why"]) for each in collector["losses"]} <= {("metrics", "ignored")}
+    assert {(loss["what"], loss["why"]) for loss in collector["losses"]} <= {("metrics", "ignored")}

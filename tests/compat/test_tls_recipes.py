@@ -100,7 +100,7 @@ def collected(node: SecuredNode, kind: str) -> str:
 
 
 @pytest.mark.parametrize("case", ["right", *_REFUSALS])
-@pytest.mark.parametrize("recipe", RECIPES, ids=lambda each: each.name)
+@pytest.mark.parametrize("recipe", RECIPES, ids=lambda recipe: recipe.name)
 def test_a_recipe_trusts_only_its_node(
     node: SecuredNode, recipe: Recipe, case: str, tmp_path: Path
 ) -> None:
@@ -123,7 +123,7 @@ def test_a_recipe_trusts_only_its_node(
     program = Program(script, tmp_path, variables, tmp_path / "output.log")
 
     def said() -> str:
-        return "\n".join(each.read_text("utf-8", "replace") for each in tmp_path.rglob("*.log"))
+        return "\n".join(path.read_text("utf-8", "replace") for path in tmp_path.rglob("*.log"))
 
     def has_connected() -> bool:
         if recipe.sends:

@@ -150,13 +150,13 @@ class System:
 
     def versions(self) -> set[str]:
         status = json.loads(self.run("cluster status --json", codes=(0, 1)))
-        return {each["version"] for each in status["nodes"]}
+        return {node["version"] for node in status["nodes"]}
 
     def calls_counted(self) -> int:
         """Return the calls from the gateway that the collector has stored; 0 while it starts."""
         printed = self.run("telemetry topology --json", codes=(0, 3))
         edges = json.loads(printed)["edges"] if printed else ()
-        return sum(each["calls"] for each in edges if each["caller"] == "gateway")
+        return sum(edge["calls"] for edge in edges if edge["caller"] == "gateway")
 
     def ask_nacos(self, number: int, method: str, path: str, **parameters: str) -> httpx.Response:
         """Send a request to a node's Nacos port, once that is open."""
@@ -167,7 +167,7 @@ class System:
                 answers.append(httpx.request(method, url, params=parameters, trust_env=False))
             return bool(answers) and answers[-1].status_code == 200
 
-        wait_until(answered, lambda: [each.text for each in answers[-1:]])
+        wait_until(answered, lambda: [response.text for response in answers[-1:]])
         return answers[-1]
 
     def through_nacos(self, number: int, port: int) -> list[int]:
@@ -175,7 +175,7 @@ class System:
         instance: dict[str, Any] = {"ip": "127.0.0.1", "port": port, "ephemeral": "false"}
         self.ask_nacos(number, "POST", "ns/instance", serviceName="legacy", **instance)
         listed = json.loads(self.run("get legacy --json"))["instances"]
-        return sorted(each["port"] for each in listed)
+        return sorted(listed_instance["port"] for listed_instance in listed)
 
 
 @pytest.fixture
@@ -189,7 +189,9 @@ async def _upgrade_nodes(system: System, traffic: Traffic) -> None:
     async with system.cluster.connect(namespace="default") as registry, load.on(registry):
         status = await until_status(registry, is_whole(3))
         controller = status.controller_id
-        for number in sorted(system.cluster.nodes, key=lambda each: each == controller):
+        for number in sorted(
+            system.cluster.nodes, key=lambda node_number: node_number == controller
+        ):
             node = system.cluster.nodes[number]
             system.install(f"node-{number}")
             assert await asyncio.to_thread(node.kill, signal.SIGTERM) == 0, node.said()
@@ -240,7 +242,7 @@ def test_a_serving_system_upgrades_without_a_loss(system: System) -> None:
     system.install("operator")
     assert worker.poll() is None
     nodes = json.loads(system.run("cluster status --json"))["nodes"]
-    assert {each["version"] for each in nodes} == {ssgovern.__version__}
+    assert {node["version"] for node in nodes} == {ssgovern.__version__}
     assert "45s" in system.run("rules show orders.call")
     wait_until(lambda: system.calls_counted() > counted)
     system.run("backup before.ssgb --verify")
@@ -274,7 +276,7 @@ class Shop:
             for name, callee in (("cart", "stock"), ("stock", "cart"))
         }
         grants = documented_grants("guides/gateway/operating", "gateway")
-        system.run("access roles set gateway " + " ".join(f"--grant '{each}'" for each in grants))
+        system.run("access roles set gateway " + " ".join(f"--grant '{grant}'" for grant in grants))
         created = system.run("access tokens create --role gateway --json")
         self.tokens["gateway"] = json.loads(created)["token"]
 
@@ -291,7 +293,7 @@ class Shop:
         python = sys.executable, "-c", STOCK, str(port)
         stock = system.start(f"stock-{name}", *python, SS_GOVERN_TOKEN=self.tokens["stock"])
         wait_until(lambda: f":{port}" in system.run("get stock", codes=range(5)), seconds=START_S)
-        http = ",".join(f"127.0.0.1:{each}" for each in self._http.values())
+        http = ",".join(f"127.0.0.1:{http_port}" for http_port in self._http.values())
         cart = system.start(
             f"cart-{name}",
             *("java", "-XX:TieredStopAtLevel=1", f"-Duser.home={system.root / name}"),
@@ -320,8 +322,8 @@ class Shop:
         def switch(*paths: str) -> None:
             answer = {"status": 200, "body": "closed"}
             rules = [
-                {"name": f"s{n}", "on": True, "match": {"path": each}, "answer": answer}
-                for n, each in enumerate(paths)
+                {"name": f"s{n}", "on": True, "match": {"path": path}, "answer": answer}
+                for n, path in enumerate(paths)
             ]
             document = {"kind": "switch", "service": "stock", "rules": rules}
             self.system.run("rules apply -", json.dumps(document))
@@ -352,7 +354,7 @@ async def _upgrade_nodes_with_kills(shop: Shop) -> None:
             await until_status(registry, has_rejoined(number, before), 120)
 
         controller = (await registry.cluster_status()).controller_id
-        first, second, last = sorted(nodes, key=lambda each: each == controller)
+        first, second, last = sorted(nodes, key=lambda node: node == controller)
         # After each kill, the majority consists of an old node and a new one.
         for upgraded, killed in ((first, last), (second, first), (last, None)):
             shop.system.install(f"node-{upgraded}")
@@ -385,16 +387,16 @@ def test_a_secured_system_upgrades_while_nodes_are_killed(tmp_path: Path, versio
             system.until_said("gateway", "serves", times=2)
             counted = system.calls_counted()
             shop.start_programs("late")
-            for each in programs:
-                assert each.poll() is None
-                each.terminate()
-                each.wait(START_S)
+            for process in programs:
+                assert process.poll() is None
+                process.terminate()
+                process.wait(START_S)
             system.until_said("cart-early", "callers have confirmed")
             shop.follows("after")
             traffic.goes_on()
             wait_until(lambda: system.calls_counted() > counted > 0, seconds=120)
 
-        said = "".join(each.read_text() for each in tmp_path.glob("stock-*.log"))
+        said = "".join(path.read_text() for path in tmp_path.glob("stock-*.log"))
         slow_s = map(float, re.findall(r"slow call at (\S+)", said))
         assert not unadmitted(
             "spring", "upgrade", {"slow_calls": slow_s}, {"start": shop.started_s}

@@ -38,7 +38,7 @@ class VictoriaCluster:
             self.start(name)
 
     def start(self, name: str) -> None:
-        storage = ",".join(f"127.0.0.1:{self.ports[each]}" for each in ("one", "two"))
+        storage = ",".join(f"127.0.0.1:{self.ports[collector]}" for collector in ("one", "two"))
         role = f"-storageNode={storage}" if name == "front" else f"-storageDataPath={name}"
         listen = f"-httpListenAddr=127.0.0.1:{self.ports[name]}"
         command = f"exec '{TOOLS}/victorialogs/victoria-logs' {listen} {role}"
@@ -75,9 +75,9 @@ def test_collectors_share_a_cluster_and_say_what_is_missing(tmp_path: Path) -> N
         cluster, node = VictoriaCluster(stack, tmp_path), Watched(stack, tmp_path)
         shared = node.node.address, "--victorialogs-url", cluster.url
         collectors = [CollectorProcess(tmp_path / n, *shared, log=tmp_path / "c.log") for n in "ab"]
-        for each in collectors:
-            each.start()
-            stack.callback(each.kill)
+        for collector in collectors:
+            collector.start()
+            stack.callback(collector.kill)
         node.collectors(2)
         trace_id, at_us = b"\x07" * 16, now_ms() * 1000
 
@@ -91,7 +91,9 @@ def test_collectors_share_a_cluster_and_say_what_is_missing(tmp_path: Path) -> N
 
         def seen() -> Any:
             trace, logs = node.get(f"traces/{trace_id.hex()}"), node.get("logs")
-            missing = [each["id"] for answer in (trace, logs) for each in answer["missing"]]
+            missing = [
+                collector["id"] for answer in (trace, logs) for collector in answer["missing"]
+            ]
             return len(trace["spans"]), len(logs["logs"]), missing
 
         for number in range(1, 41):
@@ -117,7 +119,7 @@ def test_collectors_share_a_cluster_and_say_what_is_missing(tmp_path: Path) -> N
         send(44)
         [state] = node.collectors(1)
         assert "VictoriaLogs" in state["problem"]
-        assert {(each["why"], each["count"]) for each in state["losses"]} == {("storage", 1)}
+        assert {(loss["why"], loss["count"]) for loss in state["losses"]} == {("storage", 1)}
         cluster.start("front")
         wait_until(lambda: send(46) or not node.collectors(1)[0]["problem"])  # type: ignore[func-returns-value]
 
@@ -166,8 +168,8 @@ def test_the_recipe_for_two_copies_survives_the_loss_of_one(tmp_path: Path) -> N
         def found() -> Any:
             traces, logs = node.get("traces"), node.get("logs?text=order")
             return (
-                sorted(int(each["trace_id"], 16) for each in traces["traces"]),
-                sorted(int(each["body"].split()[1]) for each in logs["logs"]),
+                sorted(int(trace["trace_id"], 16) for trace in traces["traces"]),
+                sorted(int(log["body"].split()[1]) for log in logs["logs"]),
                 traces["missing"] + logs["missing"],
             )
 

@@ -106,12 +106,12 @@ def test_dubbo_shows_its_interfaces_and_their_consumers(site: Site) -> None:
     assert "Echo$Ping echo2" in site.page("/search?q=echo$pi")
     listed = site.ask("subscribers", "providers:Echo___Ping:1.0:")["subscribers"]
     assert ("web", "10.1.0.3") in {(e["client"].split()[0], e["address"]) for e in listed}
-    assert not any("node" in each["client"] for each in listed)
+    assert not any("node" in client["client"] for client in listed)
 
     both.kill()
     alone.send(signal.SIGTERM)
     _until(lambda: (site.changes("echo"), site.changes("echo2")), (["crash"], ["stop"]))
-    assert "configuration" not in {each["kind"] for each in site.ask("changes")["changes"]}
+    assert "configuration" not in {change["kind"] for change in site.ask("changes")["changes"]}
 
 
 def test_a_spring_application_is_named_behind_a_balancer_and_returns(site: Site) -> None:
@@ -128,7 +128,7 @@ def test_a_spring_application_is_named_behind_a_balancer_and_returns(site: Site)
         return [(e["application"], e["use"], e["name"]) for e in rows]
 
     wanted = ("registers", "orders"), ("subscribes", "orders"), ("listens", "orders.properties")
-    _until(uses, [("orders", *each) for each in wanted])
+    _until(uses, [("orders", *use) for use in wanted])
     for words in (("subscribers", "orders"), ("config", "followers", "orders.properties")):
         [row] = site.ask(*words)["subscribers"]
         assert (row["client"], row["address"]) == ("orders (Nacos)", "10.1.0.5")

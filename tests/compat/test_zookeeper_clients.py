@@ -87,7 +87,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 
 def reach(consumers: list[Program], wanted: str) -> None:
-    views = {each.log.name: partial(each.last, "reached") for each in consumers}
+    views = {consumer.log.name: partial(consumer.last, "reached") for consumer in consumers}
     until_all(views, wanted, START_S_MAX)
 
 
@@ -103,8 +103,8 @@ def test_dubbo_finds_interfaces_across_versions_ports_and_a_killed_node(site: Si
     ]
     reach(consumers, "20881 20882")
     listed = partial(site.registry.get, "providers:Echo___Ping:1.0:")
-    before = [(each.id, each.revision) for each in listed()]
-    seen = [len(each.printed("reached")) for each in consumers]
+    before = [(instance.id, instance.revision) for instance in listed()]
+    seen = [len(program.printed("reached")) for program in consumers]
 
     # Clients choose a node at random; the third serves Nacos and is not among their addresses.
     session = "Session establishment complete on server"
@@ -114,7 +114,7 @@ def test_dubbo_finds_interfaces_across_versions_ports_and_a_killed_node(site: Si
     wait_until(lambda: old.log.read_text().count(session) > sessions, seconds=60)
     lease_over = time.monotonic() + 45
     wait_until(lambda: time.monotonic() > lease_over, seconds=60)
-    assert [(each.id, each.revision) for each in listed()] == before
+    assert [(instance.id, instance.revision) for instance in listed()] == before
     for consumer, start in zip(consumers, seen, strict=True):
         assert set(consumer.printed("reached")[start:]) == {"20881 20882"}
 
@@ -164,7 +164,9 @@ def test_dubbo_works_with_its_least_rights(site: Site) -> None:
     switch = "{kind: switch, service: shop-echo, rules: [{name: rush, on: true}]}"
     assert run_forked("rules", "apply", "-", typed=switch, env=admin).returncode == 0
     reach(consumers, "failed")
-    assert not [each.log.name for each in site.programs if "NoAuth" in each.log.read_text()]
+    assert not [
+        program.log.name for program in site.programs if "NoAuth" in program.log.read_text()
+    ]
 
 
 def test_dubbo_2_obeys_a_route_without_a_mapping(site: Site) -> None:
@@ -196,7 +198,7 @@ def test_dubbo_finds_applications_across_ports_and_beside_dubbo_2(site: Site) ->
     # On the Nacos port, Dubbo ignores a nested interface's mapping if it appears later.
     wait_until(lambda: len(site.registry.get("echo")) == 2, seconds=START_S_MAX)
     urls = {"zookeeper-app-consumer": ZOOKEEPER, "nacos-app-consumer": NACOS}
-    reach([site.consumer("dubbo3", "5.0", *each, only) for each in urls.items()], "20888 20889")
+    reach([site.consumer("dubbo3", "5.0", *entry, only) for entry in urls.items()], "20888 20889")
     assert site.registry.configuration.get("Echo___Ping", group="mapping").content == b"echo"
 
 
@@ -211,7 +213,7 @@ def test_spring_registers_discovers_and_refreshes(site: Site) -> None:
         f"--spring.config.import=zookeeper:{FIRST} --spring.cloud.zookeeper.connect-string={FIRST}",
     )
     until_all({"shop": partial(shop.last, "greeting")}, "hello", START_S_MAX)
-    assert [each.port for each in site.registry.get("shop")] == [8041]
+    assert [instance.port for instance in site.registry.get("shop")] == [8041]
     site.registry.register("orders", host="10.0.0.7", port=80)
     until_all({"shop": partial(shop.last, "orders")}, "[http://10.0.0.7:80]")
     publish("shop/greeting", "again")

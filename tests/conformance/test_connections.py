@@ -140,7 +140,7 @@ def test_close_flushes_pending_writes(run: Run) -> None:
             client.transport.close()
             closing = client.transport.is_closing()
             outcome = await asyncio.shield(client.lost), await asyncio.shield(server.lost)
-            seen = [each for each in client.seen if each not in ("pause", "resume")]
+            seen = [event for event in client.seen if event not in ("pause", "resume")]
             return closing, outcome, seen, server.seen, len(server.received)
 
     closing, outcome, client_seen, server_seen, received = run(body)

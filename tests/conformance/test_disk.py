@@ -160,7 +160,7 @@ async def _snapshots(open_disk: Callable[[], Disk]) -> list[Any]:
     await disk.close()
     disk = open_disk()
     found = await load_snapshots(disk, IDENTITY)
-    seen = [(each.name, each.size_bytes, len(list(each.chunks()))) for each in found]
+    seen = [(file.name, file.size_bytes, len(list(file.chunks()))) for file in found]
     names = disk.names()
     await disk.close()
     return [names, seen]

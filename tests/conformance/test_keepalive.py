@@ -79,4 +79,4 @@ def test_a_simulated_kernel_answers_probes_for_its_process() -> None:
         world.run(0.1)
         world.process("client", check).start()
         world.run_until(lambda: bool(world.exits), 2.0)
-        assert [each.cause for each in world.exits] == [None]
+        assert [process_exit.cause for process_exit in world.exits] == [None]

@@ -84,10 +84,10 @@ def test_waiting_connections_are_accepted_together(run: Run) -> None:
                 turns += 1
                 await asyncio.sleep(0)
             found.close()
-            for each in opened:
-                own = each.get_extra_info("socket")
+            for transport in opened:
+                own = transport.get_extra_info("socket")
                 assert own.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
-                each.close()
+                transport.close()
             await asyncio.sleep(0)
         return turns
 

@@ -229,7 +229,9 @@ def test_an_exception_of_a_callback_is_reported(run: Run) -> None:
 
         loop.call_soon(failing)
         await asyncio.sleep(0.001)
-        return [(type(each["exception"]), "failing" in each["message"]) for each in reported]
+        return [
+            (type(context["exception"]), "failing" in context["message"]) for context in reported
+        ]
 
     assert run(body) == [(ZeroDivisionError, True)]
 

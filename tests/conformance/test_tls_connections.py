@@ -117,7 +117,7 @@ def test_a_record_is_delivered_whole_with_its_last_byte(run: Run, papers: Papers
         async with connected(papers) as (client, server):
             texts = b"a" * 100, b"b" * 60
             for cut in range(220):
-                records = b"".join(client.transport._encrypt(each) for each in texts)
+                records = b"".join(client.transport._encrypt(text) for text in texts)
                 received = map(server.transport.decrypt, (records[:cut], records[cut:]))
                 assert b"".join(received) == b"".join(texts)
 
@@ -153,7 +153,7 @@ def test_close_flushes_pending_writes(run: Run, papers: Papers) -> None:
             client.transport.close()
             closing = client.transport.is_closing()
             outcome = await asyncio.shield(client.lost), await asyncio.shield(server.lost)
-            seen = [each for each in client.seen if each not in ("pause", "resume")]
+            seen = [event for event in client.seen if event not in ("pause", "resume")]
             return closing, outcome, seen, server.seen, len(server.received)
 
     closing, outcome, client_seen, server_seen, received = run(body)
@@ -299,7 +299,7 @@ def test_connection_details_are_exposed(run: Run, papers: Papers) -> None:
             ends = client.transport, server.transport
             return (
                 ends[0].get_extra_info("peername") == ends[1].get_extra_info("sockname"),
-                [each.get_extra_info("sslcontext") is not None for each in ends],
+                [end.get_extra_info("sslcontext") is not None for end in ends],
                 bool(ends[0].get_extra_info("peercert")),
                 bool(ends[1].get_extra_info("peercert")),
                 ends[0].get_extra_info("ssl_object").version(),
@@ -496,9 +496,9 @@ def test_handshakes_under_way_are_limited(run: Run, papers: Papers) -> None:
             idle = [await asyncio.open_connection(HOST, site.port) for _ in range(2)]
             reader, writer = await asyncio.open_connection(HOST, site.port)
             ended = await reader.read()
-            for _, each in [*idle, (reader, writer)]:
-                each.close()
-                await each.wait_closed()
+            for _, stream_writer in [*idle, (reader, writer)]:
+                stream_writer.close()
+                await stream_writer.wait_closed()
             while site.listener.handshakes_failed < 3:
                 await asyncio.sleep(0.01)
             client = await dial_tls(Recorder, HOST, site.port, papers.dialler())
@@ -522,10 +522,10 @@ def test_an_address_leaves_handshakes_for_others(run: Run, papers: Papers) -> No
             other = await asyncio.open_connection(
                 HOST, site.port, ssl=context, local_addr=("127.0.0.2", 0)
             )
-            for _, each in [*idle, (reader, writer), other]:
-                each.close()
+            for _, stream_writer in [*idle, (reader, writer), other]:
+                stream_writer.close()
                 with suppress(ConnectionError, ssl.SSLError):
-                    await each.wait_closed()
+                    await stream_writer.wait_closed()
             await (await site.accepted.get()).lost
             return ended, site.listener.handshakes
 

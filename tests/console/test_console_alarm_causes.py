@@ -46,8 +46,8 @@ def _incident() -> bytes:
 
 def _logs(*types: str) -> bytes:
     line = {"time_us": 1000 * now_ms(), "severity": ERROR, "body": "failed"}
-    thrown = ({"exception.type": each, "exception.message": "<b>price"} for each in types)
-    return report("billing", logs=[line | {"attributes": each} for each in thrown])
+    thrown = ({"exception.type": name, "exception.message": "<b>price"} for name in types)
+    return report("billing", logs=[line | {"attributes": attributes} for attributes in thrown])
 
 
 @pytest.mark.long
@@ -81,7 +81,11 @@ def test_the_first_screen_names_what_broke_and_what_to_undo(
         guarded.registry.configuration.publish("@billing/ssg-rules.alarm.yaml", RULES)
         wait_until(lambda: bool(ops.posts), seconds=120)
         [event] = ops.posts[0].document["events"]
-        assert [each["service"] for each in event["recent_changes"]] == ["plans", "search", "plans"]
+        assert [change["service"] for change in event["recent_changes"]] == [
+            "plans",
+            "search",
+            "plans",
+        ]
         assert event["exceptions"] == {"billing": "Traced"}
 
         url = f"http://127.0.0.1:{guarded.http_port}"
@@ -119,8 +123,8 @@ def test_the_first_screen_names_what_broke_and_what_to_undo(
         guarded.registry.configuration.publish("@edge/ssg-rules.alarm.yaml", rules)
 
         def of_edge() -> list[Any]:
-            events = (each for post in ops.posts for each in post.document["events"])
-            return [each for each in events if each["service"] == "edge"]
+            events = (posted for post in ops.posts for posted in post.document["events"])
+            return [posted for posted in events if posted["service"] == "edge"]
 
         wait_until(lambda: bool(of_edge()), seconds=120)
         assert of_edge()[0]["exceptions"] == {"billing": "KeyError"}

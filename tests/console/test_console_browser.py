@@ -129,7 +129,7 @@ def test_instance_is_changed(
     """An instance can be reweighted, disabled after confirmation, and enabled again."""
 
     def orders_1() -> Instance:
-        return next(each for each in registry.get("orders") if each.id == "orders-1")
+        return next(instance for instance in registry.get("orders") if instance.id == "orders-1")
 
     with registry.subscribe("orders"):
         page = open_page("/services/default/default/orders")
@@ -182,7 +182,7 @@ def test_several_instances_are_changed_at_once(
     expect(page.locator("#ask-warning")).to_be_hidden()
     page.locator("#ask").get_by_role("button", name="Disable").click()
     expect(page.locator("#toasts")).to_contain_text("2 out of service")
-    wait_until(lambda: sum(each.enabled for each in registry.get("mail")) == 2)
+    wait_until(lambda: sum(instance.enabled for instance in registry.get("mail")) == 2)
     expect(page.locator("#facts")).to_contain_text("2 / 4")
 
     page.get_by_label("Select all shown").check()
@@ -191,7 +191,7 @@ def test_several_instances_are_changed_at_once(
     page.keyboard.press("Escape")
     picked.get_by_role("button", name="Enable").click()
     page.locator("#ask").get_by_role("button", name="Enable").click()
-    wait_until(lambda: all(each.enabled for each in registry.get("mail")))
+    wait_until(lambda: all(instance.enabled for instance in registry.get("mail")))
 
 
 def test_keyboard_focus_is_preserved(registry: ssgovern.blocking.Registry, open_page: Open) -> None:
@@ -219,7 +219,9 @@ def test_instance_is_drained(registry: ssgovern.blocking.Registry, open_page: Op
         page.locator("#ask").get_by_role("button", name="Drain").click()
         expect(page.locator("#toasts")).to_contain_text("stock-3 is drained")
         expect(row.get_by_role("button", name="Enable")).to_be_visible()
-        assert [each.enabled for each in stock.instances if each.id == "stock-3"] == [False]
+        assert [instance.enabled for instance in stock.instances if instance.id == "stock-3"] == [
+            False
+        ]
     registry.deregister("stock", "stock-3", any_owner=True)
 
 
@@ -327,7 +329,7 @@ def test_a_tab_that_reconnects_changes_no_language(open_page: Open) -> None:
         page.goto(page.url + "services?q=no-such&lang=zh")
     shown = page.locator("#listing").inner_text()
     # The page ends a silent stream itself after 5 s, so the wait must begin before the other tab.
-    with page.expect_response(lambda it: urlsplit(it.url).path == "/services"):
+    with page.expect_response(lambda response: urlsplit(response.url).path == "/services"):
         other = page.context.new_page()
         other.goto(page.url.replace("lang=zh", "lang=en"))
         streams[0].abort()

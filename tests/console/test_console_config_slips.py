@@ -244,7 +244,7 @@ def test_a_copy_counts_what_it_replaces_and_can_skip_it(node: Guarded, page: Pag
         page.get_by_label("Skip the existing items (2)").check()
         page.get_by_role("button", name="Publish all (1)").click()
         expect(page.locator("#toasts")).to_contain_text("1")
-        assert [each.version.version for each in stage.configuration.items()] == [1, 1, 1]
+        assert [item.version.version for item in stage.configuration.items()] == [1, 1, 1]
 
 
 def test_a_key_that_would_never_work_is_refused(page: Page) -> None:

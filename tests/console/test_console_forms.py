@@ -44,7 +44,7 @@ SAMPLES = {"namespace": "default", "group": "default", "service": "orders"}
 """The values of the routes' parameters. A route with another parameter is reached by a link."""
 WITH_A_QUERY = (
     "/config/compare?ns=default&to=test",
-    *(f"/config/ticked?action={each}" for each in ("replace", "delete", "export")),
+    *(f"/config/ticked?action={action}" for action in ("replace", "delete", "export")),
 )
 """Pages that only a script or a submitted form leads to."""
 WITHOUT_A_FORM = re.compile(
@@ -189,7 +189,7 @@ def _kind_of(routes: ConsoleRoutes, link: str) -> tuple[object, ...]:
 def survey(context: BrowserContext) -> Survey:
     routes, page = ConsoleRoutes(), context.new_page()
     waiting = [*routes.sample_paths(), *WITH_A_QUERY]
-    pages, dialogs = {("",), *(_kind_of(routes, each) for each in waiting)}, set()
+    pages, dialogs = {("",), *(_kind_of(routes, url) for url in waiting)}, set()
     forms: dict[tuple[str, str], Form] = {}
     out_of_view = {}
     unvisited = {pattern for method, pattern in routes.added if method == "POST"}
@@ -198,8 +198,8 @@ def survey(context: BrowserContext) -> Survey:
         out_of_view[f"{path} {opener}"] = page.evaluate("probe.outOfView()")
         for address in page.evaluate("probe.targets()"):
             # The result of a check holds the button that acts.
-            for each in (address, address.replace("/review/", "/do/")):
-                unvisited.discard(routes.pattern("POST", each))
+            for url in (address, address.replace("/review/", "/do/")):
+                unvisited.discard(routes.pattern("POST", url))
         found = page.locator(FORMS).evaluate_all("forms => forms.map(probe.describe)")
         for position, (address, is_dialog, names) in enumerate(found):
             if is_dialog == bool(opener):
@@ -232,7 +232,7 @@ def survey(context: BrowserContext) -> Survey:
 
 def test_the_sample_data_shows_every_form(survey: Survey) -> None:
     """A new form that needs further data fails here, instead of going untested."""
-    assert [each for each in survey.unvisited if not WITHOUT_A_FORM.match(each)] == []
+    assert [path for path in survey.unvisited if not WITHOUT_A_FORM.match(path)] == []
 
 
 def test_every_button_is_in_view_at_1280_px(survey: Survey) -> None:
@@ -246,7 +246,7 @@ def _sent_by(page: Page, act: Callable[[], object]) -> list[str]:
     page.evaluate("probe.sent.length = 0")
     act()
     _settle(page)
-    return [each for each in page.evaluate("probe.sent") if "only=" not in each]
+    return [path for path in page.evaluate("probe.sent") if "only=" not in path]
 
 
 def _main_button(form: Locator) -> ElementHandle | None:
@@ -268,7 +268,7 @@ def _faults_of_enter(page: Page, form: Locator, *, is_dialog: bool) -> Iterator[
             field.check()
         entered = form.evaluate("probe.values")
         sent = _sent_by(page, partial(field.press, "Enter"))
-        actions = sum(each.startswith("/do/") for each in sent)
+        actions = sum(path.startswith("/do/") for path in sent)
         if bool(sent) != form.evaluate("form => form.noValidate || form.checkValidity()"):
             yield f"Enter in {name} sent {sent}"
         if actions > 1 or (is_reviewed and not actions):
@@ -291,7 +291,7 @@ def test_enter_and_double_clicks_act_once_and_lose_nothing(
         form = _filled(page, place)
         faults[place] = [*_faults_of_enter(page, form, is_dialog=bool(place.opener))]
         if place.action and (button := _main_button(form)):
-            actions = [each for each in _sent_by(page, button.dblclick) if each.startswith("/do/")]
+            actions = [path for path in _sent_by(page, button.dblclick) if path.startswith("/do/")]
             if len(actions) > 1:
                 faults[place].append(f"a double click sent {actions}")
             acted.update(actions)
@@ -349,7 +349,7 @@ def test_a_stale_tab_overwrites_nothing(context: BrowserContext, survey: Survey)
     first, stale, overwrites = context.new_page(), context.new_page(), {}
     stale.route("**/live/**", lambda route: route.abort())
     # Dialogs come last, because some delete what the other forms edit.
-    for place in sorted(survey.forms, key=lambda each: bool(each.opener)):
+    for place in sorted(survey.forms, key=lambda form: bool(form.opener)):
         if not place.action or (shown := _values(first, place)) is None:
             continue
         _show(stale, place.path, place.opener)

@@ -162,7 +162,7 @@ def test_a_version_that_is_kept_out_is_let_in_by_its_button(
         company.api("admin", "POST", path, service="pay", **body).raise_for_status()
 
     def enabled() -> list[bool]:
-        return [each.enabled for each in registry.get("pay")]
+        return [instance.enabled for instance in registry.get("pay")]
 
     headers = {"authorization": f"Bearer {company.tokens['admin']}"}
     with (
@@ -197,9 +197,9 @@ def test_a_version_that_a_program_rejects_ends_its_rollout(
     (file := tmp_path / "cart.json").write_text('{"size": "large"}')
     start = "rollout", "start", "cart", "--config", "cart.json"
     with company.connect("admin") as first, company.connect("admin") as second:
-        configs = [each.config("cart.json", Settings) for each in (first, second)]
-        for port, each in enumerate((first, second), 1):
-            each.register("cart", host="127.0.0.1", port=port + 10)
+        configs = [registry.config("cart.json", Settings) for registry in (first, second)]
+        for port, registry in enumerate((first, second), 1):
+            registry.register("cart", host="127.0.0.1", port=port + 10)
         code, said = company.run("ann", *start, "--file", str(file))
         assert (code, "has to approve proposal" in said) == (1, True)
         [proposal] = company.registry.configuration.proposals()
@@ -207,7 +207,7 @@ def test_a_version_that_a_program_rejects_ends_its_rollout(
         code, said = company.run("ann", *start, "--wait")
         assert (code, "rejected version 2" in said) == (1, True), said
         assert company.registry.configuration.trial("cart.json") is None
-        assert [each.value.size for each in configs] == [1, 1]
+        assert [config.value.size for config in configs] == [1, 1]
 
 
 def test_only_nodes_can_write_a_ledger_or_skip_approval(company: Company) -> None:

@@ -76,8 +76,8 @@ def caller(guarded: Guarded) -> Iterator[httpx.Client]:
         ssgovern.httpx.blocking_client(registry, base_url="http://cart") as client,
     ):
         yield client
-    for each in callees:
-        each.stop()
+    for callee in callees:
+        callee.stop()
 
 
 @pytest.fixture
@@ -399,10 +399,10 @@ def test_a_rule_shows_who_enforces_it(
     caller.get("/")
     page, api = opened(CART, token), "/api/v1/namespaces/default"
     published = page.request.post(f"{api}/rules/default", data={"content": content}).json()
-    assert [each["status"] for each in published["statuses"]] == ["not-enforced", "enforced"]
+    assert [status["status"] for status in published["statuses"]] == ["not-enforced", "enforced"]
 
     own, sent = (
-        page.locator("#rules-table tr", has_text=each) for each in ("name: own", "name: sent")
+        page.locator("#rules-table tr", has_text=text) for text in ("name: own", "name: sent")
     )
     expect(own.locator("[data-status=not-enforced]")).to_contain_text("--proxy-port")
     expect(sent.locator("[data-status=enforced]")).to_contain_text("Enforced by web at")
@@ -410,7 +410,7 @@ def test_a_rule_shows_who_enforces_it(
     shot(page, "rules-status")
     for path in ("followers", "explanation"):
         answer = page.request.get(f"{api}/services/default/cart/rules/{path}").json()
-        statuses = {each["rule"]: each["status"] for each in answer["statuses"]}
+        statuses = {status["rule"]: status["status"] for status in answer["statuses"]}
         assert statuses["cart.limit.status#own"] == "not-enforced"
 
 

@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 
 ADDRESS = "http://console.example/"
 STATIC = files("ssgovern.server.api.http.console").joinpath("static")
-SCRIPT = "".join(STATIC.joinpath(each).read_text("utf-8") for each in ("entries.js", "live.js"))
+SCRIPT = "".join(STATIC.joinpath(name).read_text("utf-8") for name in ("entries.js", "live.js"))
 PAGE = """<!doctype html><div id="banner" hidden data-text=""><span></span><button></button></div>
 <div id="live" data-live="/live" data-words="{}"><span></span></div><input id="search">
 <table><tbody id="rows"></tbody></table><script src="live.js"></script>"""

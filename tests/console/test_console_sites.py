@@ -125,7 +125,7 @@ def test_a_stale_site_raises_an_alarm_until_it_is_forgotten(linked: Linked, tmp_
 
         def history() -> list[tuple[str, str]]:
             answer = http.get("alarms/history", params={"namespace": "default"}).json()
-            return [(each["service"], each["change"]) for each in answer.get("events", ())]
+            return [(event["service"], event["change"]) for event in answer.get("events", ())]
 
         http.post("namespaces/default/rules/default", json={"content": RULE}).raise_for_status()
         admin = {**os.environ, "SS_GOVERN_SERVER": west.node.address, "SS_GOVERN_TOKEN": west.token}
@@ -135,7 +135,7 @@ def test_a_stale_site_raises_an_alarm_until_it_is_forgotten(linked: Linked, tmp_
         finally:
             collector.kill()
     code, listed = linked.command("list", "--json")
-    assert (code, [each["state"] for each in json.loads(listed)]) == (1, ["current", "silent"])
+    assert (code, [link["state"] for link in json.loads(listed)]) == (1, ["current", "silent"])
     assert "1 report" in linked.command("forget", "north")[1]
     assert linked.command("list")[0] == 0
     assert "not linked" in linked.command("forget", "north")[1]
@@ -148,4 +148,6 @@ def test_copies_outlive_a_stopped_link_until_the_site_is_forgotten(linked: Linke
     assert linked.link.wait(60) == 0
     assert len(registry.get("orders")) == 2
     assert "2 instances and 1 report" in linked.command("forget", "east")[1]
-    assert [each.id for each in (*registry.get("orders"), *registry.get("search"))] == ["orders-1"]
+    assert [instance.id for instance in (*registry.get("orders"), *registry.get("search"))] == [
+        "orders-1"
+    ]

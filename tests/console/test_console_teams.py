@@ -38,7 +38,7 @@ def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
             async with connected(one, namespace) as registry:
                 publish = registry.configuration.publish
                 for first in range(0, count, 100):
-                    names = (f"{namespace}-{first + each}.txt" for each in range(100))
+                    names = (f"{namespace}-{first + index}.txt" for index in range(100))
                     await asyncio.gather(*(publish(name, "pool=3\n") for name in names))
 
     try:
@@ -114,7 +114,7 @@ def test_a_colleague_works_in_one_namespace(
         shot(page, f"team-{language}-empty")
         shop.register("orders", host="127.0.0.1", port=1, version="v1")
         expect(page.locator("#arrived")).to_contain_text("orders")
-        for link in [each.get_attribute("href") for each in page.locator("nav a").all()[1:]]:
+        for link in [locator.get_attribute("href") for locator in page.locator("nav a").all()[1:]]:
             answer = page.goto(str(link))
             assert (answer and answer.status) == 200, link
             if link in ("/namespaces", "/uses", "/approvals"):
@@ -143,7 +143,7 @@ def test_a_colleague_works_in_one_namespace(
         page.get_by_role("spinbutton").fill("500")
         page.keyboard.press("Enter")
         expect(page.locator("#timeline")).to_contain_text("500")
-        assert [each.weight for each in shop.get("orders")] == [500]
+        assert [instance.weight for instance in shop.get("orders")] == [500]
         shot(page, f"team-{language}-service")
 
         page.get_by_role("link", name=say("tab_rollouts"), exact=True).last.click()

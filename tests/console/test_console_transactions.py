@@ -76,9 +76,10 @@ def test_commands_and_http_show_what_is_stuck(bank: Bank) -> None:
     )
     with httpx.Client(base_url=url, headers=headers, timeout=60) as http:
         api = "/api/v1/namespaces/default/transactions"
-        assert [each["id"] for each in http.get(f"{api}?stuck=true").json()["transactions"]] == [
-            bank.xid
-        ]
+        assert [
+            transaction["id"]
+            for transaction in http.get(f"{api}?stuck=true").json()["transactions"]
+        ] == [bank.xid]
         refused = http.post(f"{api}/{quote(SAGA, safe='')}/settle", json={"branch": "all"})
         assert "abort it first" in refused.json()["detail"]
         stale = {"branch": "all", "if_state": "committing"}

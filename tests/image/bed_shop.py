@@ -43,13 +43,13 @@ class Installation(Terminal):
     def pods(self, name: str, label: str = "app.kubernetes.io/name") -> list[Any]:
         """Return the pods that are not being deleted, in the order of their names."""
         found = self.get(f"pods -l {label}={name}")["items"]
-        return [each for each in found if "deletionTimestamp" not in each["metadata"]]
+        return [pod for pod in found if "deletionTimestamp" not in pod["metadata"]]
 
     def hosts_of(self, name: str) -> list[str]:
-        return [each["spec"]["nodeName"] for each in self.pods(name)]
+        return [pod["spec"]["nodeName"] for pod in self.pods(name)]
 
     def node_uids(self) -> list[str]:
-        return [each["metadata"]["uid"] for each in self.pods("ss-govern")]
+        return [pod["metadata"]["uid"] for pod in self.pods("ss-govern")]
 
     def settle(self) -> None:
         """Wait until all pods are ready, and the replaced ones have ended."""
@@ -67,8 +67,8 @@ class Installation(Terminal):
         self.run(first)
         file = self.folder / "cluster/kubernetes/values.yaml"
         values = yaml.safe_load(file.read_text())
-        for each in (values, values["collector"], values["gateway"]):
-            each["resources"] = {"requests": {"cpu": "250m"}}
+        for section in (values, values["collector"], values["gateway"]):
+            section["resources"] = {"requests": {"cpu": "250m"}}
         file.write_text(yaml.safe_dump(values))
         self.run(others)
 
@@ -121,7 +121,7 @@ class Installation(Terminal):
         """Send each request up to three times a second, and require that all of them succeed."""
         call, ended = partial(self.call, self.gateway()), threading.Event()
         wait_until(
-            lambda: all(call(each).startswith("200") for each in requests * 4),
+            lambda: all(call(request).startswith("200") for request in requests * 4),
             lambda: list(map(call, requests)),
             WAIT_S,
         )
@@ -133,16 +133,16 @@ class Installation(Terminal):
             return answers
 
         with ThreadPoolExecutor(len(requests)) as threads:
-            sent = {each: threads.submit(repeat, each) for each in requests}
+            sent = {request: threads.submit(repeat, request) for request in requests}
             try:
                 yield
             finally:
                 ended.set()
-        counts = {request: len(each.result()) for request, each in sent.items()}
+        counts = {request: len(future.result()) for request, future in sent.items()}
         failed = [
             f"{at} {request}: {answer:.200}"
-            for request, each in sent.items()
-            for at, answer in each.result()
+            for request, future in sent.items()
+            for at, answer in future.result()
             if not answer.startswith("200")
         ]
         print(f"\n{event}: {len(failed)} failed of {counts}", flush=True)

@@ -116,10 +116,12 @@ def until_in_sync(shop: Installation, dead: str = "") -> None:
     def offered() -> tuple[set[str], set[str]]:
         listed = shop.attempt("kubectl exec ss-govern-2 -- ss-govern get plain")[1]
         slices = shop.get("endpointslices -l kubernetes.io/service-name=stock")["items"]
-        endpoints = [each for it in slices for each in it["endpoints"] or ()]
+        endpoints = [
+            endpoint for endpoint_slice in slices for endpoint in endpoint_slice["endpoints"] or ()
+        ]
         return (
             set(re.findall(r"(10\.244\.\d+\.\d+).* up\b", listed)),
-            {each["addresses"][0] for each in endpoints if each["conditions"]["ready"]},
+            {endpoint["addresses"][0] for endpoint in endpoints if endpoint["conditions"]["ready"]},
         )
 
     wait_until(lambda: offered() == (living("plain"), living("stock")), offered, WAIT_S)
@@ -207,7 +209,7 @@ def test_rollouts_and_an_upgrade_from_the_last_release(shop: Installation) -> No
         """)
 
     def versions() -> list[str]:
-        return [each["metadata"]["labels"]["version"] for each in shop.pods("stock", "app")]
+        return [pod["metadata"]["labels"]["version"] for pod in shop.pods("stock", "app")]
 
     # Both tasks mostly wait, so they overlap.
     with ThreadPoolExecutor(1) as thread:

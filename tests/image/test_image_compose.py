@@ -24,7 +24,7 @@ pytestmark = pytest.mark.timeout(900)
 manual = partial(recipe, "operate/containers.md")
 PROJECT = "ss-govern-test"
 NACOS, ONE, THREE = (
-    f"docker compose -f deploy/compose/{each}.yaml" for each in ("nacos", "one-node", "three-nodes")
+    f"docker compose -f deploy/compose/{name}.yaml" for name in ("nacos", "one-node", "three-nodes")
 )
 PUBLISH = (
     "echo greeting=hello > /dev/shm/orders.properties;"
@@ -148,7 +148,7 @@ def test_one_up_replaces_nacos_and_a_backup_is_restored(docker: Terminal) -> Non
         assert httpx.get(url, trust_env=False, timeout=60).status_code == 403
     assert docker.run(f"{inside} cat admin.password").strip() == password
     log = docker.run(f"{NACOS} logs")
-    assert not [each for each in (password, "of-the-applications") if each in log]
+    assert not [secret for secret in (password, "of-the-applications") if secret in log]
 
 
 def test_the_sdk_reports_through_mapped_ports(docker: Terminal) -> None:

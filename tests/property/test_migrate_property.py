@@ -40,9 +40,11 @@ class Bridges(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.stored: dict[str, dict[tuple[str, str], SideInstance]] = {it: {} for it in REGISTRIES}
+        self.stored: dict[str, dict[tuple[str, str], SideInstance]] = {
+            registry: {} for registry in REGISTRIES
+        }
         self.originals: dict[str, dict[tuple[str, str], SideInstance]] = {
-            it: {} for it in REGISTRIES
+            registry: {} for registry in REGISTRIES
         }
         self.mirrors = [self.new_mirror(link) for link in range(len(LINKS))]
         self.planned: list[list[CopyChange]] = [[] for _ in LINKS]
@@ -75,11 +77,11 @@ class Bridges(RuleBasedStateMachine):
     @rule()
     def switch_traffic(self) -> None:
         for registry, originals in self.originals.items():
-            for each in list(originals.values()):
-                instance = each.instance
+            for original in list(originals.values()):
+                instance = original.instance
                 state = {"weight": 100.0, "status": Status.UP, "healthy": True}
                 switched = replace(instance, enabled=not instance.available, **state)
-                self.register(registry, each.service, switched)
+                self.register(registry, original.service, switched)
 
     @rule(registry=registries)
     def lose_data(self, registry: str) -> None:
@@ -105,7 +107,9 @@ class Bridges(RuleBasedStateMachine):
         self.planned[link] = self.mirrors[link].plan(None, target, self.now_s)
         for change in self.planned[link]:
             assert not isinstance(change, PutCopy)
-            assert any(it.key == change.copy.key and not it.origin for it in target)
+            assert any(
+                instance.key == change.copy.key and not instance.origin for instance in target
+            )
 
     @rule(link=links, count=st.sampled_from([1, 100]))
     def apply(self, link: int, count: int) -> None:
@@ -137,7 +141,7 @@ class Bridges(RuleBasedStateMachine):
     @invariant()
     def no_copy_returns_or_is_copied(self) -> None:
         for registry in REGISTRIES:
-            for copy in filter(lambda it: it.origin, self.listed(registry)):
+            for copy in filter(lambda instance: instance.origin, self.listed(registry)):
                 assert (copy.origin, registry) in LINKS
                 assert copy.original_id in "xyz"
 
@@ -149,20 +153,25 @@ class Bridges(RuleBasedStateMachine):
         for link, (source, target) in enumerate(LINKS):
             self.plan(link)
             assert self.planned[link] == []
-            copies = [it for it in self.listed(target) if it.origin == source]
-            assert sorted((it.key, it.instance.available) for it in copies) == self.needed(link)
+            copies = [instance for instance in self.listed(target) if instance.origin == source]
+            assert sorted((copy.key, copy.instance.available) for copy in copies) == self.needed(
+                link
+            )
         self.originals_are_untouched()
 
     def needed(self, link: int) -> list[tuple[ServiceAddress, bool]]:
-        source, target = (list(self.originals[each].values()) for each in LINKS[link])
+        source, target = (list(self.originals[side].values()) for side in LINKS[link])
         needed = []
-        for key in sorted({it.key for it in source}):
+        for key in sorted({instance.key for instance in source}):
             here, there = (
-                [it.instance for it in side if it.key == key] for side in (source, target)
+                [instance.instance for instance in side if instance.key == key]
+                for side in (source, target)
             )
-            is_leftover = any(it.healthy for it in here) and not any(it.healthy for it in there)
+            is_leftover = any(instance.healthy for instance in here) and not any(
+                instance.healthy for instance in there
+            )
             if not there or is_leftover:
-                needed.append((key, any(it.available for it in here)))
+                needed.append((key, any(instance.available for instance in here)))
         return needed
 
 

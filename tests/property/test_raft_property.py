@@ -32,8 +32,8 @@ def test_majorities_overlap_during_a_change(before: set[NodeId], after: set[Node
     old = RaftConfig(tuple(sorted(before)))
     joint = old.towards(after, ())
     new = joint.settled()
-    for one, other in ((old, old), (old, joint), (joint, joint), (joint, new), (new, new)):
-        for some in majorities(one):
+    for config, other in ((old, old), (old, joint), (joint, joint), (joint, new), (new, new)):
+        for some in majorities(config):
             assert all(some & others for others in majorities(other))
 
 

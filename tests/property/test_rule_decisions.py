@@ -30,7 +30,7 @@ NETWORKS = ["10.0.0.0/8", "10.1.0.0/16", "10.1.2.3", "::1"]
 
 
 def some(rng: Random, choices: list[str]) -> list[str]:
-    return [rng.choice(("", "", "!")) + each for each in rng.sample(choices, rng.randint(1, 2))]
+    return [rng.choice(("", "", "!")) + choice for choice in rng.sample(choices, rng.randint(1, 2))]
 
 
 def draw_match(rng: Random, depth: int = 0) -> dict[str, Any]:
@@ -81,8 +81,10 @@ def test_compiled_matches_agree_with_the_reference() -> None:
     fitting: dict[Match, set[int]] = {}
     for match in (parsed(draw_match(rng)) for _ in range(250)):
         compiled = compile_match(match)
-        fitting[match] = {n for n, each in enumerate(requests) if holds(match, each)}
-        assert {n for n, each in enumerate(requests) if compiled(each)} == fitting[match], match
+        fitting[match] = {n for n, request in enumerate(requests) if holds(match, request)}
+        assert {n for n, request in enumerate(requests) if compiled(request)} == fitting[match], (
+            match
+        )
         assert not (is_impossible(match) and fitting[match]), match
     pairs = [(a, b) for a in list(fitting)[:60] for b in fitting if a != b and covers(a, b)]
     assert sum(a != Match() for a, _ in pairs) > 20
@@ -196,11 +198,23 @@ def test_accepted_expressions_mean_the_same_to_re2() -> None:
 @pytest.mark.parametrize(
     ("expression", "is_fit"),
     [
-        *[(each, False) for each in ("(a+)+b", "(a|a)*b", "(a|aa)+b", "(a*)*b", r"(\w+\s?)+x")],
-        *[(each, False) for each in (".*a.*a.*b", "a?" * 30 + "a" * 30, "(?i)(ab|Ab)+c")],
-        *[(each, False) for each in ("(.{1,9}){1,9}x", "(é|[à-ü]|ab)+x", "(|)" * 30 + "x")],
-        *[(each, True) for each in (r"/users/\d+(/[^/]+)*", ".*iPhone.*", r"(\w+\.)+com")],
-        *[(each, True) for each in (r"(\d{1,3}\.){3}\d{1,3}", "(?i)v[0-9]+(-beta)?")],
+        *[
+            (expression, False)
+            for expression in ("(a+)+b", "(a|a)*b", "(a|aa)+b", "(a*)*b", r"(\w+\s?)+x")
+        ],
+        *[
+            (expression, False)
+            for expression in (".*a.*a.*b", "a?" * 30 + "a" * 30, "(?i)(ab|Ab)+c")
+        ],
+        *[
+            (expression, False)
+            for expression in ("(.{1,9}){1,9}x", "(é|[à-ü]|ab)+x", "(|)" * 30 + "x")
+        ],
+        *[
+            (expression, True)
+            for expression in (r"/users/\d+(/[^/]+)*", ".*iPhone.*", r"(\w+\.)+com")
+        ],
+        *[(expression, True) for expression in (r"(\d{1,3}\.){3}\d{1,3}", "(?i)v[0-9]+(-beta)?")],
     ],
 )
 def test_expressions_that_backtrack_for_ever_are_rejected(expression: str, is_fit: bool) -> None:

@@ -27,7 +27,11 @@ def test_any_chunking_gives_the_same_frames(
     frames: list[tuple[wire.FrameKind, int, bytes]], size: int
 ) -> None:
     """Frames survive being cut anywhere."""
-    parser, stream, found = wire.FrameParser(), b"".join(wire.frame(*one) for one in frames), []
+    parser, stream, found = (
+        wire.FrameParser(),
+        b"".join(wire.frame(*fields) for fields in frames),
+        [],
+    )
     for start in range(0, len(stream), size):
         parser.receive_data(stream[start : start + size])
         while (frame := parser.next_frame()) is not None:
@@ -46,7 +50,9 @@ def test_arbitrary_bytes_raise_only_protocol_errors(data: bytes) -> None:
     with suppress(RemoteProtocolError):
         read = wire.read_request(data)
         requests = read.requests if isinstance(read, wire.Merged) else [read]
-        assert all(len(one.fields) == len(wire.REQUEST_SHAPES[one.type]) for one in requests)
+        assert all(
+            len(request.fields) == len(wire.REQUEST_SHAPES[request.type]) for request in requests
+        )
     with suppress(RemoteProtocolError):
         assert len(wire.read_answer(data).message) < len(data)
     assert all(":" in row for row in wire.rows_of(data))

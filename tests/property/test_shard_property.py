@@ -234,11 +234,12 @@ def test_a_shard_with_owners_is_what_its_log_says(log: list[log_pb2.Record], old
             }
             assert found == history.now
             owners = {
-                name: [each.session_id for each in service.owners_of(told)]
+                name: [owner.session_id for owner in service.owners_of(told)]
                 for name, told in service.instances.items()
             }
             assert owners == {
-                name: [each.session_id for each in owned] for name, owned in history.owners.items()
+                name: [instance.session_id for instance in owned]
+                for name, owned in history.owners.items()
             }
 
 

@@ -158,7 +158,7 @@ def test_mutated_logs_give_a_prefix_or_a_documented_error(
         records = recover(image)
     except CorruptionError, ConfigError:
         return
-    flat = [each for batch in batches for each in batch]
+    flat = [entry for batch in batches for entry in batch]
     found = [as_entry(record) for record in records]
     assert found == flat[: len(found)]
     assert [as_entry(record) for record in recover(image)][: len(found)] == found

@@ -54,9 +54,11 @@ def _real_run(rate: int, processes: int, _seed: int) -> Run:
 
 
 def _cells(periods: tuple[Comparison, ...]) -> str:
-    shared = [calls for each in periods for calls in each.shared.seconds]
-    ideal = [calls for each in periods for calls in each.ideal.seconds]
-    ratio = sum(each.shared.calls for each in periods) / sum(each.ideal.calls for each in periods)
+    shared = [calls for comparison in periods for calls in comparison.shared.seconds]
+    ideal = [calls for comparison in periods for calls in comparison.ideal.seconds]
+    ratio = sum(comparison.shared.calls for comparison in periods) / sum(
+        comparison.ideal.calls for comparison in periods
+    )
     return f"{100 * ratio:.0f} % | {min(shared)}–{max(shared)} ({min(ideal)}–{max(ideal)})"
 
 

@@ -80,11 +80,11 @@ async def real(
             instances.append(InstanceProcess(process, trace))
             stack.push_async_callback(instances[-1].kill)
         async with asyncio.timeout(120):
-            for each in instances:
-                await each.is_ready.wait()
+            for instance_process in instances:
+                await instance_process.is_ready.wait()
         await asyncio.sleep(recovered - time.monotonic())
         primary = registry._session.primary_of(ServiceKey("test", "default", "orders"))
         began = time.monotonic()
-        for each in instances:
-            each.begin()
+        for instance_process in instances:
+            instance_process.begin()
         yield RealService(trace, instances, cluster.nodes[primary], began)

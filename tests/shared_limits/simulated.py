@@ -89,12 +89,12 @@ class SimulatedService:
 
     @property
     def quotas(self) -> list[QuotaService]:
-        return [each.server.services["rules"] for each in self._serving.values()]
+        return [node.server.services["rules"] for node in self._serving.values()]
 
     @property
     def answers(self) -> int:
         """The requests about limits that the nodes have answered."""
-        return sum(each.answers.total() for each in self.quotas)
+        return sum(quota.answers.total() for quota in self.quotas)
 
     def wait(self, seconds: float) -> float:
         """Let time pass; return the new time."""

@@ -98,10 +98,10 @@ def disturb(world: World) -> None:
             world.network.reset_connections(*rng.sample(NAMES, 2))
         case _:
             world.network.heal()
-            for each in world.processes.values():
-                each.resume()
-                if not each.alive:
-                    each.start()
+            for paused in world.processes.values():
+                paused.resume()
+                if not paused.alive:
+                    paused.start()
     world.after(rng.random(), disturb, world)
 
 

@@ -175,7 +175,7 @@ class Bank:
     async def auditor(self, runtime: SimRuntime) -> None:
         async with ssgovern.connect(ADDRESSES, runtime=runtime, timeout=60) as registry:
             coordinator = Coordinator(registry.capability("transactions"))
-            while any(each.total for each in await coordinator.listings("list")):
+            while any(listing.total for listing in await coordinator.listings("list")):
                 await asyncio.sleep(1)
         self.is_settled = True
 
@@ -189,7 +189,7 @@ def faults_of(seed: int) -> list[str]:
         stack.enter_context(few_shards(8))
         world = stack.enter_context(World(seed))
         nodes = [world.process(f"n{n}", partial(run_node, n, SETTINGS)) for n in (1, 2, 3)]
-        vaults = [world.process(each, partial(bank.vault, each)) for each in VAULTS]
+        vaults = [world.process(vault, partial(bank.vault, vault)) for vault in VAULTS]
         tellers = [world.process(f"teller{n}", bank.teller) for n in range(3)]
         office = world.process("office", bank.branch_office)
         for process in (*nodes, *vaults, *tellers, office):
@@ -198,17 +198,21 @@ def faults_of(seed: int) -> list[str]:
             world.run(world.now + rng.uniform(2.0, 6.0))
             victims = rng.choice((nodes, vaults, vaults, [office, *tellers]))
             victims = rng.sample(victims, 2 if victims is nodes and rng.random() < 0.3 else 1)
-            for each in victims:
-                each.kill(power=True)
+            for victim in victims:
+                victim.kill(power=True)
             world.run(world.now + rng.uniform(0.5, 8.0))
-            for each in victims:
-                each.start()
+            for victim in victims:
+                victim.start()
         bank.is_open = False
         world.run(world.now + 15.0)
         world.process("auditor", bank.auditor).start()
         world.run_until(lambda: bank.is_settled, world.now + 120.0)
         east, west = bank.moved("east"), bank.moved("west")
-        faults = [f"{each} is half done" for each in {*east, *west} if east[each] + west[each]]
+        faults = [
+            f"{transfer} is half done"
+            for transfer in {*east, *west}
+            if east[transfer] + west[transfer]
+        ]
         faults += [
             f"{kind} {name} was told as committed={has_committed}"
             for kind, name, has_committed in bank.told

@@ -87,9 +87,9 @@ class Story:
     def healthy(self) -> dict[str, bool]:
         """For each service with an instance, whether the subscriber sees a passing check."""
         return {
-            service: each.healthy and bool(each.checks)
+            service: instance.healthy and bool(instance.checks)
             for service in SERVICES
-            for each in (() if self.seen is None else self.seen.instances(service))
+            for instance in (() if self.seen is None else self.seen.instances(service))
         }
 
     def wait(self, seconds: float) -> None:

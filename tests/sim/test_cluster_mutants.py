@@ -103,7 +103,7 @@ def test_a_planted_bug_is_found_by_its_plot(name: str, search: SeedSearch) -> No
 def test_a_plot_without_a_planted_bug_ends_well(plot: str) -> None:
     """Every plot can run, and finds no violation without its planted bug."""
     results = (simulate_plot(PLOTS[plot], seed) for seed in range(_SEEDS_MAX))
-    result = next((each for each in results if each.counts.get("played")), None)
+    result = next((outcome for outcome in results if outcome.counts.get("played")), None)
     assert result is not None, f"{plot} cannot be played with the first {_SEEDS_MAX} seeds"
     assert result.is_clean, f"{plot} with seed {result.seed}: {result.violations}"
 

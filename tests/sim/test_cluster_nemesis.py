@@ -65,7 +65,7 @@ class Setting:
 
     def is_cut(self) -> bool:
         links = self.world.network._links.values()
-        return any(each.cut or each.ports_closed or each.segment_bytes_max < 1e6 for each in links)
+        return any(link.cut or link.ports_closed or link.segment_bytes_max < 1e6 for link in links)
 
 
 def _scenario(seed: int, *faults: str, lasting: str = "") -> ClusterScenario:
@@ -137,16 +137,18 @@ def test_partitions_of_every_shape_cut_something() -> None:
 def test_seeds_cover_all_topologies_and_faults() -> None:
     """A range of seeds covers every topology and fault, and each seed is repeatable."""
     drawn = [draw_cluster(seed) for seed in range(120)]
-    assert {each.topology.name for each in drawn} == {each.name for each in TOPOLOGIES}
-    assert {fault for each in drawn for fault in each.faults} == set(FAULTS)
+    assert {scenario.topology.name for scenario in drawn} == {
+        topology.name for topology in TOPOLOGIES
+    }
+    assert {fault for scenario in drawn for fault in scenario.faults} == set(FAULTS)
     assert {draw_cluster(n, liveness=True).lasting for n in range(120)} == {
         *LASTING_FAULTS,
         *FILTER_FAULTS,
         MUTE_FOR_EVER,
     }
-    assert any(each.only_nodes_fail for each in drawn)
-    assert any(node.joins_late for each in drawn for node in each.nodes)
+    assert any(scenario.only_nodes_fail for scenario in drawn)
+    assert any(node.joins_late for scenario in drawn for node in scenario.nodes)
     assert str(draw_cluster(7)) == str(draw_cluster(7))
-    for each in drawn:
-        assert each.addresses
-        assert all(node.server.is_clustered for node in each.nodes)
+    for scenario in drawn:
+        assert scenario.addresses
+        assert all(node.server.is_clustered for node in scenario.nodes)

@@ -58,7 +58,7 @@ class Pods:
             if is_done():
                 return
             self.run(1)
-        pytest.fail(str({name: each.not_ready() for name, each in self.nodes.items()}))
+        pytest.fail(str({name: node.not_ready() for name, node in self.nodes.items()}))
 
     def start(self, names: str, pause_s: float = 0.0) -> None:
         for name in names:
@@ -73,7 +73,7 @@ class Pods:
     def until_ready(self, names: str) -> set[bytes]:
         """Return the clusters to which all running nodes then belong."""
         self.until(lambda: all(e in self.nodes and not self.nodes[e].not_ready() for e in names))
-        return {each.metadata.state.cluster_id for each in self.nodes.values()} - {b""}
+        return {node.metadata.state.cluster_id for node in self.nodes.values()} - {b""}
 
     def operate(self, action) -> None:
         async def operator(runtime: SimRuntime) -> None:
@@ -100,7 +100,7 @@ def test_five_pods_become_one_cluster(pods: Pods) -> None:
     pods.kill("abcde")
     pods.start("edcba", 1)
     assert pods.until_ready("abcde") == cluster
-    voters = [(each.id, each.candidate) for each in pods.nodes["a"].metadata.state.sorted_nodes()]
+    voters = [(node.id, node.candidate) for node in pods.nodes["a"].metadata.state.sorted_nodes()]
     assert voters == [(1, True), (2, True), (3, True), (4, False), (5, False)]
 
 
@@ -130,7 +130,7 @@ def test_a_pod_with_a_lost_volume_recovers_in_any_order(pods: Pods, order: str) 
     pods.start("c")
     pods.run(10)
     assert pods.until_ready("ac") == cluster
-    pods.until(lambda: sum(each.instances for each in pods.nodes["c"].states) == 1)
+    pods.until(lambda: sum(state.instances for state in pods.nodes["c"].states) == 1)
 
 
 def test_silence_founds_no_second_cluster(pods: Pods) -> None:

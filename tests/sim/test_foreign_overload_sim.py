@@ -71,9 +71,11 @@ class Site:
             registry.subscribe_prefix("") as services,
         ):
             async for change in services:
-                unhealthy = [each for each in change.changed if not each.healthy]
-                self.added |= {(change.service, each.id) for each in change.added}
-                self.lost |= {(change.service, each.id) for each in (*change.removed, *unhealthy)}
+                unhealthy = [instance for instance in change.changed if not instance.healthy]
+                self.added |= {(change.service, instance.id) for instance in change.added}
+                self.lost |= {
+                    (change.service, instance.id) for instance in (*change.removed, *unhealthy)
+                }
 
     def run(self, seconds: float) -> None:
         self.world.run(self.world.now + seconds)

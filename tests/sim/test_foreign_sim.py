@@ -93,7 +93,7 @@ class Fronts:
                     self.stale_reads.append(f"n{node} {name}")
 
     def _on_change(self, node: int, key: ServiceKey, upserted: list, removed: list) -> None:
-        for instance in (*removed, *(each for each in upserted if each.unhealthy)):
+        for instance in (*removed, *(document for document in upserted if document.unhealthy)):
             if LeaseName(key, instance.id) in self.served_by:
                 self.harmed.append(f"n{node} {key} {instance.id}")
 
@@ -101,7 +101,8 @@ class Fronts:
         """Return the states in which the nodes have an instance."""
         found = (group.copy_of(name.key).find(name.id) for group in self.groups.values())
         return {
-            "gone" if each is None else "unhealthy" if each.unhealthy else "up" for each in found
+            "gone" if instance is None else "unhealthy" if instance.unhealthy else "up"
+            for instance in found
         }
 
 
@@ -128,7 +129,7 @@ def test_clients_that_beat_survive_failovers_and_silent_ones_go(seed: int) -> No
         for victim, power in zip(rng.sample(NODES, 2), (False, True), strict=True):
             fronts.nodes[victim].kill(power=power)
             del fronts.groups[victim]
-            others = [each for each in NODES if each != victim]
+            others = [node for node in NODES if node != victim]
             # One client of each service dies with the node, whether or not it led their shard.
             living, dying = NAMES[::2], NAMES[1::2]
             fronts.served_by = {name: rng.choice(others) for name in living}

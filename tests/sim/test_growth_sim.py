@@ -45,7 +45,7 @@ class _Traffic:
         self._accepted: Counter[str] = Counter()
         self._sessions: set[tuple[str, str]] = set()
         taps.after(NativeServer, "welcomed", self._on_session)
-        taps.replace(Endpoint, "send", lambda send: lambda *it: self._on_sent(*it, send(*it)))
+        taps.replace(Endpoint, "send", lambda send: lambda *args: self._on_sent(*args, send(*args)))
 
     def _on_session(self, node: Process, _server: object, connection: NativeConnection) -> None:
         self._accepted[node.name] += 1
@@ -92,11 +92,13 @@ class _Company:
     async def play(self) -> None:
         items = self._cluster.admin.configuration
         await items.publish("common.json", '{"n": 0}')
-        for each in self._services:
-            await items.publish(f"@{each}/ssg-rules.limit.yaml", _LIMIT.format(each), force=True)
+        for service in self._services:
+            await items.publish(
+                f"@{service}/ssg-rules.limit.yaml", _LIMIT.format(service), force=True
+            )
         await self._count("arrival", self._arrive())
         nodes = self._cluster.nodes.values()
-        self._counts["rest: connections"] = max(len(each.server) for each in nodes)
+        self._counts["rest: connections"] = max(len(node.server) for node in nodes)
         self._counts["rest: copies"] = max(len(e.home.copies) if e.home else 0 for e in nodes)
         await self._count("rest", asyncio.sleep(20))
         await self._count("a common change", self._change())
@@ -125,13 +127,13 @@ class _Company:
                 program.feeds.append(RuleFeed(program.registry, key_of(own), lambda _: None))
                 await program.feeds[-1].start()
                 await program.registry.register(own, host="h", port=port)
-                for each in callees:
-                    await program.follow(each)
+                for callee in callees:
+                    await program.follow(callee)
         await asyncio.sleep(_SETTLED_S)
 
     async def _change(self) -> None:
         await self._cluster.admin.configuration.publish("common.json", '{"n": 1}')
-        await until(lambda: all(each.value["n"] == 1 for each in self._items), 0.1)
+        await until(lambda: all(item.value["n"] == 1 for item in self._items), 0.1)
 
     async def _drain(self) -> None:
         for own, program in zip(self._services[:10], self._fleet[::5], strict=False):
@@ -142,7 +144,7 @@ class _Company:
     async def _kill(self) -> None:
         self._cluster.world.processes[f"n{len(self._cluster.nodes)}"].kill()
         await asyncio.sleep(10)
-        assert all(each.is_current for each in self._fleet)
+        assert all(program.is_current for program in self._fleet)
         await asyncio.sleep(REBALANCE_LAST_S)
 
 
@@ -151,8 +153,10 @@ def _counted(nodes: int, *, has_homes: bool) -> Counts:
     with Taps() as taps:
         traffic = _Traffic(taps)
         if not has_homes:
-            taps.before(Nodes, "on_hello", lambda *it: setattr(it[-1], "relays", False))
-        with_polled_cluster(lambda it: _Company(it, traffic, counts).play(), nodes, shards=64)
+            taps.before(Nodes, "on_hello", lambda *args: setattr(args[-1], "relays", False))
+        with_polled_cluster(
+            lambda cluster: _Company(cluster, traffic, counts).play(), nodes, shards=64
+        )
     print(f"\n{nodes} nodes, {'with' if has_homes else 'without'} homes: {counts}")
     return counts
 

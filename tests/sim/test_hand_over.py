@@ -143,7 +143,7 @@ def test_a_node_that_cannot_lead_a_shard_gives_it_up() -> None:
             disk.capacity_bytes = disk.used_bytes
         rig.world.run(rig.world.now + 20.0)
         assert rig.nodes[node].metadata.index == rig.nodes[rig.controller].metadata.index
-        led = [shard for each in rig.nodes.values() for shard in each.host.primaries]
+        led = [shard for member in rig.nodes.values() for shard in member.host.primaries]
         assert sorted(led) == list(range(8))
 
 

@@ -53,7 +53,7 @@ async def far_service(cluster: PolledCluster) -> str:
     """Return a service with one instance, whose holders are neither `HOME` nor the controller."""
     controller = f"n{(await cluster.admin.cluster_status()).controller_id}"
     names = names_in(cluster, not_at=HOME)
-    service = next(each for each in names if controller not in holders_of(cluster, each))
+    service = next(name for name in names if controller not in holders_of(cluster, name))
     await cluster.admin.register(service, host="h", port=1)
     return service
 
@@ -87,9 +87,9 @@ async def one_connection_carries_lists_rules_items_and_a_drain(cluster: PolledCl
     program = await at_home(cluster, *services)
     item = await program.registry.config("a.json")
     await asyncio.sleep(_SETTLED_S)
-    for each in services:
-        await admin.register(each, host="h", port=1)
-        await admin.configuration.publish(rules_of(each), _ROUTE.format(each), force=True)
+    for service in services:
+        await admin.register(service, host="h", port=1)
+        await admin.configuration.publish(rules_of(service), _ROUTE.format(service), force=True)
     await admin.configuration.publish("a.json", '{"n": 2}')
     delivery = await admin.configuration.wait_applied("a.json")
     assert (delivery.complete, delivery.subscribers, item.value["n"]) == (True, 1, 2)
@@ -106,8 +106,8 @@ async def starters_and_sdk_clients_share_one_subscription(cluster: PolledCluster
     poller = await Poller("web", HOME, service, token=ADMIN.text).catch_up()
     cluster.start(poller)
     programs = [await at_home(cluster, service, port=port) for port in (1, 2, 3)]
-    holders = [cluster.nodes[int(each[1:])] for each in holders_of(cluster, service)]
-    assert sum(len(each.push.subscriptions.audience(key_of(service))) for each in holders) == 1
+    holders = [cluster.nodes[int(holder[1:])] for holder in holders_of(cluster, service)]
+    assert sum(len(holder.push.subscriptions.audience(key_of(service))) for holder in holders) == 1
     delivery = await cluster.admin.await_applied(service, await add_instance(cluster, service, 2))
     assert (delivery.complete, delivery.subscribers) == (True, 4)
     assert {len(e) for e in (poller.ids(service), *(p.callees[service].ids for p in programs))} == {
@@ -125,7 +125,7 @@ async def an_unused_copy_ends(cluster: PolledCluster) -> None:
     await program.registry.close()
     await asyncio.sleep(60)
     assert not len(home.copies)
-    assert not sum(each.push.subscriptions.count for each in cluster.nodes.values())
+    assert not sum(node.push.subscriptions.count for node in cluster.nodes.values())
 
 
 @scenario()
@@ -161,7 +161,7 @@ async def a_client_that_is_ahead_of_its_home_keeps_no_ghost(cluster: PolledClust
     service = await far_service(cluster)
     program = await at_home(cluster, service)
     watches, key = program.registry._watches, key_of(service)
-    holders = [cluster.nodes[int(each[1:])] for each in holders_of(cluster, service)]
+    holders = [cluster.nodes[int(name[1:])] for name in holders_of(cluster, service)]
     [(holder, relay)] = [(n, e) for n in holders for e in n.push.subscriptions.audience(key)]
     relay._write_paused = True  # type: ignore[attr-defined]
     ghost = await cluster.admin.register(service, host="ghost", port=1)
@@ -179,7 +179,7 @@ async def a_client_that_is_ahead_of_its_home_keeps_no_ghost(cluster: PolledClust
 
     await cluster.in_node(holder.membership.identity.node_id, resume())
     await asyncio.sleep(0.5)
-    assert [each.id for each in view.documents] == ["h:1"]
+    assert [document.id for document in view.documents] == ["h:1"]
 
 
 # --- waits -------------------------------------------------------------------------------------
@@ -199,7 +199,7 @@ async def a_wait_ends_only_when_the_homes_subscriber_has_the_change(cluster: Pol
 async def a_wait_for_a_later_position_of_the_shard_ends(cluster: PolledCluster) -> None:
     service = await far_service(cluster)
     await at_home(cluster, service)
-    others = (each for each in names_in(cluster) if each != service)
+    others = (name for name in names_in(cluster) if name != service)
     neighbour = next(e for e in others if shard_of(*key_of(e)) == shard_of(*key_of(service)))
     later = await add_instance(cluster, neighbour, 7)
     delivery = await cluster.admin.await_applied(service, later, timeout=2)
@@ -234,7 +234,7 @@ async def a_wait_counts_the_clients_of_a_home_that_is_cut_off(cluster: PolledClu
     service = await far_service(cluster)
     callee = (await at_home(cluster, service)).callees[service]
     cluster.world.network.set_link("test", f"n{HOME}", latency=0.3)
-    cluster.world.network.partition([f"n{HOME}"], [f"n{each}" for each in range(1, HOME)])
+    cluster.world.network.partition([f"n{HOME}"], [f"n{index}" for index in range(1, HOME)])
     assert await cluster.admin.await_applied(service, await add_instance(cluster, service, 2))
     assert callee.ids == ["h:1", "h:2"]
 
@@ -291,8 +291,8 @@ async def nobody_stays_on_a_subscription_that_the_holder_has_ended(cluster: Poll
     await cluster.in_node(HOME, end())
     fleet.append(await at_home(cluster, service, port=2))
     await add_instance(cluster, service, 2)
-    await until(lambda: all(len(each.callees[service].ids) == 2 for each in fleet), 1.5)
-    await until(lambda: all(each.feeding == [HOME] for each in fleet), 120)
+    await until(lambda: all(len(program.callees[service].ids) == 2 for program in fleet), 1.5)
+    await until(lambda: all(program.feeding == [HOME] for program in fleet), 120)
 
 
 @scenario()
@@ -327,15 +327,17 @@ def _home_fails(fault: Callable[[PolledCluster], object], name: str) -> None:
         fleet = [await at_home(cluster, *services, port=port) for port in range(1, 21)]
         fault(cluster)
         await until(lambda: all(HOME not in e.feeding and e.is_current for e in fleet), 7)
-        assert max(len(each.feeding) for each in fleet) <= 2
+        assert max(len(program.feeding) for program in fleet) <= 2
         # A node that is cut off sends them away once the successor, their next home, is known.
-        assert name == "cut_off" or len({each.feeding[0] for each in fleet}) >= 3, "they spread"
+        assert name == "cut_off" or len({program.feeding[0] for program in fleet}) >= 3, (
+            "they spread"
+        )
         position = await add_instance(cluster, services[0], 2)
         delivery = await cluster.admin.await_applied(services[0], position)
         assert (delivery.complete, delivery.subscribers) == (True, 20)
-        assert {len(each.callees[services[0]].ids) for each in fleet} == {2}
+        assert {len(program.callees[services[0]].ids) for program in fleet} == {2}
         await asyncio.sleep(2 * _SETTLED_S)
-        assert {len(each.connected) for each in fleet} == {1}
+        assert {len(program.connected) for program in fleet} == {1}
 
     body.__name__ = f"clients_leave_a_{name}_home"
     scenario()(body)
@@ -376,11 +378,11 @@ async def lists_stay_current_while_shards_come_and_go(cluster: PolledCluster) ->
     await asyncio.sleep(_SETTLED_S)
     cluster.world.processes["n5"].start()
     for port in range(1, 41):
-        for each in services:
-            await add_instance(cluster, each, port)
+        for service in services:
+            await add_instance(cluster, service, port)
         await asyncio.sleep(1)
-        assert all(each.is_current for each in fleet)
-        assert {len(e.ids) for each in fleet for e in each.callees.values()} == {port}
+        assert all(program.is_current for program in fleet)
+        assert {len(e.ids) for program in fleet for e in program.callees.values()} == {port}
     assert is_whole(NODES)(await administration.cluster_status())
 
 
@@ -389,7 +391,7 @@ async def the_clients_of_a_large_service_spread_over_more_homes(cluster: PolledC
     service = await far_service(cluster)
     fleet = [await at_home(cluster, service, port=port) for port in range(1, 51)]
     await asyncio.sleep(2 * REBALANCE_LAST_S)
-    homes = Counter(node for each in fleet for node in each.feeding)
+    homes = Counter(node for program in fleet for node in program.feeding)
     assert (homes.total(), homes[HOME], len(homes)) == (50, limits.HOME_CLIENTS_PER_SERVICE_MAX, 6)
 
 
@@ -459,8 +461,8 @@ _FAST = (
 
 @pytest.mark.parametrize(
     "body",
-    [pytest.param(each, marks=() if each in _FAST else pytest.mark.slow) for each in _SCENARIOS],
-    ids=lambda each: each.__name__,
+    [pytest.param(case, marks=() if case in _FAST else pytest.mark.slow) for case in _SCENARIOS],
+    ids=lambda case: case.__name__,
 )
 def test_a_scenario_ends_well(body: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each scenario's name is its property."""
@@ -468,7 +470,7 @@ def test_a_scenario_ends_well(body: Scenario, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mutant", mutants.HOME_MUTANTS, ids=lambda each: each.__name__)
+@pytest.mark.parametrize("mutant", mutants.HOME_MUTANTS, ids=lambda case: case.__name__)
 def test_a_planted_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each rule of the relay has a scenario that fails without it."""
     body = _FOUND_BY[mutant]

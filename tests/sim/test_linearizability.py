@@ -166,7 +166,7 @@ def test_histories_of_one_machine_pass_and_spoilt_ones_do_not(seed: int) -> None
     history = _simulated(rng, clients=4, rounds=20)
     assert judged(*history).conclusion is Conclusion.LINEARIZABLE
 
-    reads = [index for index, each in enumerate(history) if each.request[0] == "read"]
+    reads = [index for index, operation in enumerate(history) if operation.request[0] == "read"]
     index = rng.choice(reads)
     spoilt = history[index]
     history[index] = op(spoilt.client, spoilt.invoked, spoilt.returned, spoilt.request, -5)
@@ -175,8 +175,8 @@ def test_histories_of_one_machine_pass_and_spoilt_ones_do_not(seed: int) -> None
 
 def _by_trying_all(history: list[Op]) -> bool:
     """Brute force: try every order of the answered operations plus any unanswered ones."""
-    known = [each for each in history if each.answer is not None]
-    unknown = [each for each in history if each.answer is None]
+    known = [operation for operation in history if operation.answer is not None]
+    unknown = [operation for operation in history if operation.answer is None]
     for count in range(len(unknown) + 1):
         for chosen in itertools.combinations(unknown, count):
             for order in itertools.permutations([*known, *chosen]):
@@ -187,13 +187,13 @@ def _by_trying_all(history: list[Op]) -> bool:
 
 def _fits(order: tuple[Op, ...]) -> bool:
     state = 0
-    for index, each in enumerate(order):
+    for index, operation in enumerate(order):
         if any(
-            later.answer is not None and later.returned < each.invoked
+            later.answer is not None and later.returned < operation.invoked
             for later in order[index + 1 :]
         ):
             return False
-        after = register_model(state, each.request, each.answer)
+        after = register_model(state, operation.request, operation.answer)
         if after is None:
             return False
         state = after

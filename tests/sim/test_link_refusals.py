@@ -392,8 +392,8 @@ def test_the_secret_is_changed_while_nodes_talk() -> None:
             nodes.add(number, others, me=identity_of(number, secret=old))
 
         def linked(*among: int) -> bool:
-            pairs = [(one, NodeId(two)) for one in among for two in among if one != two]
-            return all(nodes.posts[one].links.is_open(two) for one, two in pairs)
+            pairs = [(first, NodeId(two)) for first in among for two in among if first != two]
+            return all(nodes.posts[first].links.is_open(two) for first, two in pairs)
 
         nodes.run(1.0)
         nodes.until(lambda: linked(*numbers), 3.0)

@@ -61,7 +61,9 @@ def test_a_dead_peer_is_logged_once_for_each_reason(caplog: pytest.LogCaptureFix
         caplog.clear()
         nodes.processes[2].kill()
         nodes.run(600.0)
-    logged = [each.levelname for each in caplog.records if "link to node 2" in each.getMessage()]
+    logged = [
+        record.levelname for record in caplog.records if "link to node 2" in record.getMessage()
+    ]
     assert logged == ["WARNING", "INFO", "INFO"]
 
 

@@ -143,8 +143,8 @@ def test_most_replicas_end_at_once(rig: Rig) -> None:
     rig.add(10)
     ending = rig.add(40)
     rig.settle(50)
-    for each in ending:
-        each.terminate()
+    for process in ending:
+        process.terminate()
     assert rig.fewest(4.9) == 50
     rig.reaches(10, 1.0)
 
@@ -153,8 +153,8 @@ def test_a_switch_resets_all_connections(rig: Rig) -> None:
     """After all connections are reset, clients reconnect and no instance is removed."""
     clients = rig.add(50)
     rig.settle(50)
-    for each in clients:
-        assert rig.world.network.reset_connections(each.name, "node") == 1
+    for process in clients:
+        assert rig.world.network.reset_connections(process.name, "node") == 1
     assert rig.fewest(15.0) == 50
     assert rig.node.registry.expirations == 0
 
@@ -193,7 +193,7 @@ def test_a_network_that_lost_most_clients_works_again(rig: Rig, cut_off: int) ->
     """After a partition heals, early reconnects do not cause slower clients to expire."""
     clients = rig.add(50)
     rig.settle(50)
-    rig.world.network.partition(["node"], [each.name for each in clients[:cut_off]])
+    rig.world.network.partition(["node"], [process.name for process in clients[:cut_off]])
     assert rig.fewest(12.0) == 50
     rig.world.network.heal()
     assert rig.fewest(15.0) == 50

@@ -108,7 +108,7 @@ class Story:
         def series(host: int, name: str, value: Any) -> SampleSeries:
             times_ms = range(int(query.since), int(query.until), 30_000)
             names = {"machine": "", "service": "orders", "instance": f"127.0.0.{host}:80"}
-            points = [(each, value(each), value(each)) for each in times_ms]
+            points = [(time_ms, value(time_ms), value(time_ms)) for time_ms in times_ms]
             return SampleSeries(
                 **names, name=f"jvm.memory.{name}", labels="area=heap", points=points
             )
@@ -137,7 +137,9 @@ class Story:
             return Calls(each.of_both().total, each.new.total if self.breaks_caller else 0)
 
         counts = await self._counts(rollout, None, *times)
-        return [CallerInterval(each.start_ms, {"web": {"": of(each)}}) for each in counts]
+        return [
+            CallerInterval(interval.start_ms, {"web": {"": of(interval)}}) for interval in counts
+        ]
 
     async def _began(self, _rollout: Rollout) -> list[str]:
         return ["errors"] * self.spoils
@@ -149,7 +151,9 @@ class Story:
             raise UnavailableError("no collector")
 
         def of(start_ms: int, version: str) -> Calls:
-            good, failed = (self.counts[start_ms, version, each] for each in (False, True))
+            good, failed = (
+                self.counts[start_ms, version, is_failed] for is_failed in (False, True)
+            )
             return Calls(good + failed, failed, {20.0: good + failed})
 
         return [Interval(e, of(e, "v2"), of(e, "v1")) for e in range(since_ms, until_ms, 10_000)]
@@ -204,7 +208,7 @@ class Story:
                     if found.marks.is_tidy:
                         items = await registry.configuration.items()
                         off = [e.id for e in await registry.get("orders") if not e.available]
-                        self.left_behind = [*(each.name for each in items), *off]
+                        self.left_behind = [*(item.name for item in items), *off]
 
     async def _scale(self, registry: ssgovern.Registry, version: str, wanted: int) -> None:
         if wanted and version not in self.running:
@@ -392,7 +396,7 @@ def test_a_rollback_survives_its_driver(monkeypatch: pytest.MonkeyPatch) -> None
         story.begin()
         story.strike_driver_in("reverting", "kill")
         story.assert_ends_tidy("reverting")
-        assert [each.cause for each in story.reach("rolled-back").events if each.cause] == [
+        assert [event.cause for event in story.reach("rolled-back").events if event.cause] == [
             "failing",
             "failing",
         ]

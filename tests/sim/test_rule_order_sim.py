@@ -135,7 +135,7 @@ class Rollout:
 
         def is_current(target: CallTarget) -> bool:
             rules = [rule.name for rule in target.rules.routes]
-            versions = [each.version for each in target.instances]
+            versions = [instance.version for instance in target.instances]
             return versions == ["0", str(self.version)] == ["0", *rules]
 
         assert self.world.run_until(

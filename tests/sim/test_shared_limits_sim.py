@@ -28,8 +28,8 @@ def through_a_failover(rate: int, *, power: bool = False, late_s: float = 0.0) -
         since = service.offer(3 * rate)
         service.wait(3.0)
         service.fail_over(power=power)
-        late = [each.name for each in service.instances[1::2]]
-        service.world.network.partition(late, [each.name for each in service.nodes.values()])
+        late = [process.name for process in service.instances[1::2]]
+        service.world.network.partition(late, [process.name for process in service.nodes.values()])
         service.wait(late_s)
         service.world.network.heal()
         service.wait(2.5)
@@ -119,8 +119,8 @@ def test_a_primary_that_was_paused_gives_no_new_burst(rate: int) -> None:
 def test_a_primary_that_always_answers_late_does_not_close_the_limit() -> None:
     """Each instance admits its part, although every answer shows a used-up counter."""
     with simulated(COUNTED) as service:
-        for each in service.instances:
-            service.world.network.set_link(each.name, service.primary.name, latency=0.02)
+        for process in service.instances:
+            service.world.network.set_link(process.name, service.primary.name, latency=0.02)
         service.offer(3 * COUNTED)
         since = service.wait(3.0)
         service.wait(5.0)
@@ -142,7 +142,7 @@ def test_light_load_is_admitted_and_idle_instances_are_silent() -> None:
         before = service.answers
         service.wait(3.0)
         assert service.answers == before
-        assert not any(each.shares.holders for each in service.quotas)
+        assert not any(quota.shares.holders for quota in service.quotas)
 
 
 @pytest.mark.parametrize("rate", [DIVIDED, COUNTED])

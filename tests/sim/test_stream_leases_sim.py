@@ -27,7 +27,7 @@ class Fleet:
         for number, node in enumerate(nodes):
             name, service = f"app{number}", next(filter(self._is_led_elsewhere, services))
             program = Streamer(name, node, service, serves=service, host=f"10.0.0.{number + 1}")
-            program.others = [it for it in self.cluster.nodes if it != node]
+            program.others = [other for other in self.cluster.nodes if other != node]
             self.programs[name] = program
             self.world.process(name, lambda _, program=program: program.run()).start()
         for program in self.programs.values():
@@ -213,7 +213,9 @@ def test_a_scenario_ends_well(name, seed):
 
 def _obeys_any_release(patch):
     release = SessionTable.release
-    patch.setattr(SessionTable, "release", lambda self, it, _, now: release(self, it, 1 << 62, now))
+    patch.setattr(
+        SessionTable, "release", lambda self, session, _, now: release(self, session, 1 << 62, now)
+    )
 
 
 def _overlooks_a_mass_close(patch):

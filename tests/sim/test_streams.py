@@ -65,7 +65,7 @@ def test_a_stream_is_finished_when_its_last_segment_is_acknowledged() -> None:
     sender.write(b"abc")
     sender.finish()
     segments = _sendable(sender)
-    assert [(each.start, each.end, each.is_last) for each in segments] == [
+    assert [(segment.start, segment.end, segment.is_last) for segment in segments] == [
         (0, 1, False),
         (1, 4, False),
         (4, 5, True),

@@ -28,7 +28,7 @@ def _undoes_oldest_first(transaction: pb.Transaction) -> progress.Due:
 
 def _confirms_early(transaction: pb.Transaction) -> progress.Due:
     if transaction.state == pb.OPEN and transaction.pattern == pb.JOINED:
-        return [(pb.CONFIRM, each) for each in transaction.branches]
+        return [(pb.CONFIRM, branch) for branch in transaction.branches]
     return _DUE(transaction)
 
 

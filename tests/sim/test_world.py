@@ -194,7 +194,7 @@ def test_a_paused_process_does_nothing_and_then_catches_up() -> None:
         world.run(20.0)
         assert [name for name, _ in seen] == ["called", "2", "3", "9"]
         assert [when for _, when in seen] == [
-            pytest.approx(each, abs=0.01) for each in (5, 5, 5, 9)
+            pytest.approx(expected_s, abs=0.01) for expected_s in (5, 5, 5, 9)
         ]
 
 
@@ -268,7 +268,9 @@ def test_a_main_that_ends_ends_the_process() -> None:
             process.start()
         world.run(1.0)
         assert [process.alive for process in processes] == [False, False]
-        assert sorted((each.process, repr(each.cause)) for each in world.exits) == [
+        assert sorted(
+            (process_exit.process, repr(process_exit.cause)) for process_exit in world.exits
+        ) == [
             ("exits", "SystemExit(3)"),
             ("returns", "None"),
         ]
@@ -295,7 +297,7 @@ def test_sigterm_reaches_its_handler_or_kills() -> None:
         world.run(2.0)
         assert [process.alive for process in processes] == [False, False]
         assert seen == ["stopped"]
-        assert [each.process for each in world.exits] == ["graceful"]
+        assert [process_exit.process for process_exit in world.exits] == ["graceful"]
 
 
 def test_a_value_that_leaks_into_another_process_is_caught() -> None:

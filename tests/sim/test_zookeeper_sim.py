@@ -116,21 +116,21 @@ def test_sessions_outlive_their_nodes_but_not_their_clients(seed: int) -> None:
     with few_shards(16), World(seed) as world:
         nodes = {n: world.process(f"n{n}", partial(run_node, n)) for n in NODES}
         clients = [Client(f"c{n}", n) for n in NODES]
-        programs = [world.process(each.name, each.run) for each in clients]
+        programs = [world.process(member.name, member.run) for member in clients]
 
         def until(holds: Callable[[], bool], within_s: float) -> None:
             deadline = world.now + within_s
             while not holds():
-                assert world.now < deadline, ([each.listed for each in clients], world.errors)
+                assert world.now < deadline, ([member.listed for member in clients], world.errors)
                 world.run(world.now + 0.25)
 
         def all_list(names: list[str]) -> bool:
             wanted = dict.fromkeys(FOLDERS, names)
-            return all(each.listed == wanted for each in clients if each.name in names)
+            return all(member.listed == wanted for member in clients if member.name in names)
 
         for process in (*nodes.values(), *programs):
             process.start()
-        everybody = [each.name for each in clients]
+        everybody = [member.name for member in clients]
         until(partial(all_list, everybody), 60.0)
         for client in clients:
             client.history.clear()
@@ -140,11 +140,13 @@ def test_sessions_outlive_their_nodes_but_not_their_clients(seed: int) -> None:
             victim = rng.choice(clients).node
             nodes[victim].kill(power=power)
             world.run(world.now + TIMEOUT_S + 10.0)
-            assert all(each.node != victim for each in clients)
+            assert all(member.node != victim for member in clients)
             nodes[victim].start()
             world.run(world.now + 15.0)
-        assert [each.expiries for each in clients] == [0, 0, 0]
-        assert {tuple(names) for each in clients for names in each.history} == {tuple(everybody)}
+        assert [member.expiries for member in clients] == [0, 0, 0]
+        assert {tuple(names) for member in clients for names in member.history} == {
+            tuple(everybody)
+        }
 
         programs[0].kill(power=False)
         until(partial(all_list, everybody[1:]), 8.0)
@@ -163,13 +165,13 @@ def test_a_node_that_is_cut_off_sends_its_clients_away_before_their_sessions_exp
             client.node = NODES[0]
             world.process(client.name, client.run).start()
         world.run(world.now + 5.0)
-        assert [(each.node, each.unwritten) for each in clients] == [(NODES[0], [])] * 4
+        assert [(member.node, member.unwritten) for member in clients] == [(NODES[0], [])] * 4
         for client in clients:
             client.history.clear()
         clients[0].retries = 1
 
         world.network.partition(["n1"], ["n2", "n3"])
         world.run(world.now + 25.0)
-        assert [(each.node != NODES[0], each.expiries) for each in clients] == [(True, 0)] * 4
-        assert {len(names) for each in clients for names in each.history} == {len(clients)}
+        assert [(member.node != NODES[0], member.expiries) for member in clients] == [(True, 0)] * 4
+        assert {len(names) for member in clients for names in member.history} == {len(clients)}
         assert world.errors == []

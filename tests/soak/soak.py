@@ -87,7 +87,9 @@ class Soak:
             if len(self.samples) % 12 == 1:
                 print(f"{left_s / 60:3.0f} min left: {dict(self.done)}")
                 memory = {name: e.memory_bytes // 10**6 for name, e in self.samples[-1].items()}
-                print("    MB:", {name: each for name, each in memory.items() if each}, flush=True)
+                print(
+                    "    MB:", {name: value for name, value in memory.items() if value}, flush=True
+                )
             await asyncio.sleep(SAMPLE_S)
 
 
@@ -100,7 +102,7 @@ def still_growing(samples: list[dict[str, Usage]]) -> list[str]:
         if is_memory and len(warm) < JUDGED_S_MIN // SAMPLE_S:
             continue
         halves = warm[: len(warm) // 2], warm[len(warm) // 2 :]
-        earlier, later = (max(each[name][index] for each in half) for half in halves)
+        earlier, later = (max(sample[name][index] for sample in half) for half in halves)
         if earlier:
             print(f"{name:10} {kind:13} {earlier:13,} {later:13,}")
         if later > 1.02 * max(earlier, TELEMETRY_BYTES * (name == "telemetry")) + SLACK[index]:

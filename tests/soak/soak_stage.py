@@ -54,7 +54,7 @@ class Stage:
             *("--access-admin-token-hash", f"{token.id}:{token.hash.hex()}"),
             *(f"--{name}-anonymous-roles=admin" for name in PORTS[1:]),
         )
-        self.ports = {number: {each: free_port() for each in PORTS} for number in (1, 2, 3)}
+        self.ports = {number: {port: free_port() for port in PORTS} for number in (1, 2, 3)}
         for number, node in self.cluster.nodes.items():
             node.arguments += tuple(f"--{n}-port={port}" for n, port in self.ports[number].items())
             node.launcher = _LAUNCHER
@@ -138,7 +138,7 @@ def _size(directory: Path) -> int:
     # The audit's files have a fixed bound of 128 MiB, which no setting shortens.
     total = 0
     for folder, _, names in os.walk(directory):
-        for name in (each for each in names if not each.startswith("audit")):
+        for name in (file_name for file_name in names if not file_name.startswith("audit")):
             try:
                 total += Path(folder, name).stat().st_size
             except FileNotFoundError:

@@ -233,8 +233,10 @@ class Work:
 
     async def check(self) -> None:
         """Assert that exactly what was acknowledged is there."""
-        there = [one.id for n in range(20) for one in await self.registry.get(f"kept-{n}")]
-        assert sorted(there) == sorted(each.instance.id for each in self.instances)
+        there = [
+            instance.id for n in range(20) for instance in await self.registry.get(f"kept-{n}")
+        ]
+        assert sorted(there) == sorted(registration.instance.id for registration in self.instances)
         for name, version in self.versions.items():
             assert (await self.registry.configuration.get(name)).version == version
         for name, sign in (("left", -1), ("right", 1)):

@@ -43,7 +43,7 @@ class Admission(NamedTuple):
         def is_near(at_s: float, event_s: float) -> bool:
             return (at_s - event_s if self.of == "repair" else abs(at_s - event_s)) <= self.seconds
 
-        is_in_time = all(any(is_near(at_s, each) for each in events_s) for at_s in failures_s)
+        is_in_time = all(any(is_near(at_s, event_s) for event_s in events_s) for at_s in failures_s)
         return is_in_time and len(failures_s) <= self.most
 
 
@@ -129,11 +129,11 @@ ADMISSIONS = (
 def admissions_of(client: str, occasion: str, kind: str) -> list[Admission]:
     """Return the rows that concern one kind of failure."""
     return [
-        each
-        for each in ADMISSIONS
-        if client in each.clients.split()
-        and occasion in each.occasions.split()
-        and kind in each.kinds.split()
+        admission
+        for admission in ADMISSIONS
+        if client in admission.clients.split()
+        and occasion in admission.occasions.split()
+        and kind in admission.kinds.split()
     ]
 
 
@@ -150,7 +150,7 @@ def unadmitted(
         for kind, times_s in failed.items()
         if times_s
         and not any(
-            each.covers(times_s, events_s.get(each.of, ()))
-            for each in admissions_of(client, occasion, kind)
+            admission.covers(times_s, events_s.get(admission.of, ()))
+            for admission in admissions_of(client, occasion, kind)
         )
     }

@@ -73,17 +73,19 @@ class Attempts:
 
     def _is_current(self, test: str, commit: str) -> bool:
         changed, file = self._changed_since(commit), test.partition("::")[0]
-        return changed is not None and not any(can_touch(each, file) for each in changed)
+        return changed is not None and not any(can_touch(path, file) for path in changed)
 
     def _read(self) -> list[Attempt]:
         lines = self._path.read_text().splitlines() if self._path.exists() else []
-        attempts = (Attempt(**json.loads(each)) for each in lines)
-        return [each for each in attempts if each.version == __version__]
+        attempts = (Attempt(**json.loads(line)) for line in lines)
+        return [attempt for attempt in attempts if attempt.version == __version__]
 
     def _passed(self) -> set[str]:
-        last = {each.test: each for each in self._read() if each.outcome != "skipped"}
-        passes = (each for each in last.values() if each.outcome == "passed")
-        return {each.test for each in passes if self._is_current(each.test, each.commit)}
+        last = {attempt.test: attempt for attempt in self._read() if attempt.outcome != "skipped"}
+        passes = (attempt for attempt in last.values() if attempt.outcome == "passed")
+        return {
+            attempt.test for attempt in passes if self._is_current(attempt.test, attempt.commit)
+        }
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(
@@ -91,7 +93,7 @@ class Attempts:
     ) -> None:
         passed = set() if config.getoption("--again") else self._passed()
         config.hook.pytest_deselected(items=[e for e in items if _name(e.nodeid) in passed])
-        items[:] = [each for each in items if _name(each.nodeid) not in passed]
+        items[:] = [item for item in items if _name(item.nodeid) not in passed]
 
     def pytest_sessionstart(self) -> None:
         # Edits during a long run must not change what it is said to have tested.
@@ -128,7 +130,7 @@ class Attempts:
     def _mended(self, passed: Container[str]) -> Iterator[tuple[Attempt, dict[str, str] | None]]:
         """Yield the failures of tests that have passed since, each with its listed cause."""
         listed = tomllib.loads((self._root / CAUSES).read_text()).get("failure", [])
-        causes = {(each["test"], each["commit"]): each for each in listed}
+        causes = {(attempt["test"], attempt["commit"]): attempt for attempt in listed}
         failures = {(e.test, e.commit): e for e in self._read() if e.outcome == "failed"}
         yield from ((e, causes.get(key)) for key, e in failures.items() if e.test in passed)
 

@@ -70,12 +70,12 @@ class Ruled:
 
     def list(self, instances: Iterable[Instance | str]) -> None:
         self.target.set_instances(
-            tuple(instance(each) if isinstance(each, str) else each for each in instances)
+            tuple(instance(given) if isinstance(given, str) else given for given in instances)
         )
 
     def publish(self, **rules: str) -> None:
         """Replace all rules; each keyword is a kind."""
-        ruled = RuleSet.of([_document(*each) for each in rules.items()], WALL_S)
+        ruled = RuleSet.of([_document(*entry) for entry in rules.items()], WALL_S)
         self.target.set_rules(ruled)
         self.guard.set_rules(ruled)
 
@@ -117,8 +117,14 @@ class Ruled:
 def plant(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, old: str, new: str) -> None:
     """Plant a bug: replace a piece of the source of one method."""
     text = inspect.getsource(owner)
-    (body,) = (each.body for each in ast.parse(text).body if isinstance(each, ast.ClassDef))
-    (method,) = (each for each in body if isinstance(each, ast.FunctionDef) and each.name == name)
+    (body,) = (
+        statement.body for statement in ast.parse(text).body if isinstance(statement, ast.ClassDef)
+    )
+    (method,) = (
+        statement
+        for statement in body
+        if isinstance(statement, ast.FunctionDef) and statement.name == name
+    )
     source = textwrap.dedent("\n".join(text.splitlines()[method.lineno - 1 : method.end_lineno]))
     if isinstance(vars(owner)[name], property):
         source = f"@property\n{source}"

@@ -200,7 +200,7 @@ def _expected(core: Ruled, case: dict[str, Any]) -> dict[str, Any]:
 def _scene(seed: int) -> dict[str, Any]:
     rng = Random(seed)
     texts = [*_documents(rng, _MATCHES[seed % len(_MATCHES)])]
-    documents = [check_text(each).document for each in texts]
+    documents = [check_text(text).document for text in texts]
     instances = _instances(rng, rng.choice([12, 12, 8, 3]) if seed != 29 else 0)
     labels = {"version": "w1", "team": "a b"} | ({"zone": "east"} if seed % 3 else {})
     core = Ruled(())
@@ -232,7 +232,9 @@ def _attempts(core: Ruled, case: dict[str, Any], rng: Random) -> Iterator[dict[s
     CURRENT.reset(token)
     while call.refusal is None:
         # With a body that cannot be sent again, a hook decides whether it is still unread.
-        outcome = rng.choice([each for each in _OUTCOMES if case["has_body"] or each != "connect"])
+        outcome = rng.choice(
+            [candidate for candidate in _OUTCOMES if case["has_body"] or candidate != "connect"]
+        )
         asked = rng.choice([None, "0.5", "2", "9", "soon"]) if outcome in (429, 503) else None
         headers = {name: value for name, value in call.headers() if name in _ATTEMPT_HEADERS}
         took_s = (call.timeout_s or 0.25) if outcome == "timeout" else 1 / 64
@@ -258,7 +260,7 @@ def _retry_scene(seed: int) -> dict[str, Any]:
         texts += [
             text_of("route", f"{{to: {{version: v2}}{', otherwise: fail' * (seed % 8 == 7)}}}")
         ]
-    rules = RuleSet.of([check_text(each).document for each in texts], WALL_S)
+    rules = RuleSet.of([check_text(text).document for text in texts], WALL_S)
     instances = [
         Instance(f"i{number}", "10.0.0.1", 80 + number, version="v1" if number else "v2")
         for number in range(rng.choice([1, 2, 4]))
@@ -284,7 +286,7 @@ def _retry_scene(seed: int) -> dict[str, Any]:
 def vectors() -> dict[str, Any]:
     """Return the file's content."""
     values = [*_USERS, *("x" * size for size in (126, 127, 128, 255, 256))]
-    points = [[salt, each, sticky_point(each, salt)] for salt in ("", "gray") for each in values]
+    points = [[salt, value, sticky_point(value, salt)] for salt in ("", "gray") for value in values]
     return {
         "sticky_points": points,
         "scenes": [_scene(seed) for seed in range(30)],

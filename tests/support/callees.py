@@ -284,10 +284,16 @@ class AiohttpFace(Face):
     def close(self) -> None:
         async def close() -> None:
             # The oldest aiohttp does not wait for the peer's end of a TLS shutdown.
-            idle = [each for pool in self.client.connector._conns.values() for each, _ in pool]
-            sockets = [each.transport.get_extra_info("socket") for each in idle if each.transport]
+            idle = [
+                protocol for pool in self.client.connector._conns.values() for protocol, _ in pool
+            ]
+            sockets = [
+                protocol.transport.get_extra_info("socket")
+                for protocol in idle
+                if protocol.transport
+            ]
             await self.client.close()
-            await until(lambda: all(each.fileno() < 0 for each in sockets if each))
+            await until(lambda: all(sock.fileno() < 0 for sock in sockets if sock))
 
         self.run(close())
         self.loop.end()
@@ -423,7 +429,7 @@ class Scene:
         return self.face.call(self.service, *arguments, **named)
 
     def in_flight(self) -> int:
-        return sum(each.in_use or 0 for each in self.governor.state().limits)
+        return sum(limit.in_use or 0 for limit in self.governor.state().limits)
 
     def reopen(self, name: str, **options: Any) -> Any:
         """Replace the client by one with these options, and return the library's object."""

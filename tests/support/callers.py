@@ -28,7 +28,7 @@ class Callers:
     @property
     def ports(self) -> set[int]:
         """Return the ports that may currently be called."""
-        return {each.port for each in self._subscription.instances if each.available}
+        return {instance.port for instance in self._subscription.instances if instance.available}
 
     async def until_called(self, ports: set[int], seconds: float = 60.0) -> None:
         """Wait until these ports are in traffic and each has answered another call."""

@@ -186,7 +186,7 @@ class Load:
             service = f"orders-{(writer + number) % SERVICES}"
             began = loop.time()
             try:
-                own = (each for each in self.present if each[1].startswith(f"w{writer}-"))
+                own = (entry for entry in self.present if entry[1].startswith(f"w{writer}-"))
                 if number % 4 == 0 and (place := next(own, None)):
                     registration = self.present.pop(place)  # from now on unknown
                     await registration.deregister(timeout=self._timeout_s)
@@ -220,7 +220,7 @@ class Load:
         there: set[tuple[str, str]] = set()
         for number in range(SERVICES):
             service = f"orders-{number}"
-            there |= {(service, one.id) for one in await registry.get(service)}
+            there |= {(service, instance.id) for instance in await registry.get(service)}
         lost = [place for place in self.present if place not in there]
         resurrected = [place for place in self.absent if place in there]
         assert not lost, f"{len(lost)} of {len(self.present)} lost: {lost[:5]}"

@@ -25,7 +25,7 @@ SIDECAR = ProxyIdentity(kind="sidecar", service="web", labels={"team": "a b", "z
 def rules_of(**kinds: Any) -> RuleSet:
     """Parse rules of `orders` by kind, as YAML or as lists. `lane` is a list of documents."""
     listed = {k: yaml.safe_load(v) if isinstance(v, str) else v for k, v in kinds.items()}
-    documents = [{"kind": "lane", **each} for each in listed.pop("lane", ())]
+    documents = [{"kind": "lane", **rule} for rule in listed.pop("lane", ())]
     documents += [{"kind": k, "service": "orders", "rules": v} for k, v in listed.items() if v]
     return RuleSet.of(map(parse_document, documents), 0.0)
 
@@ -85,9 +85,9 @@ class Proxied:
 
 def ports_of(compiled: CompiledService, cluster: str) -> set[int]:
     return {
-        each["endpoint"]["address"]["socket_address"]["port_value"]
+        endpoint["endpoint"]["address"]["socket_address"]["port_value"]
         for group in compiled.endpoints[cluster]["endpoints"]
-        for each in group["lb_endpoints"]
+        for endpoint in group["lb_endpoints"]
     }
 
 
@@ -95,7 +95,7 @@ def ports_of(compiled: CompiledService, cluster: str) -> set[int]:
 
 
 def draw_patterns(rng: Random, choices: Sequence[str]) -> list[str]:
-    return [rng.choice(("", "", "!")) + each for each in rng.sample(choices, rng.randint(1, 2))]
+    return [rng.choice(("", "", "!")) + choice for choice in rng.sample(choices, rng.randint(1, 2))]
 
 
 def draw_match(rng: Random, fields: Mapping[str, Sequence[str]], depth: int = 0) -> dict[str, Any]:
@@ -123,12 +123,12 @@ def draw_destination(rng: Random) -> dict[str, Any]:
 def draw_instances(rng: Random, callees: Iterable[Callee]) -> list[Instance]:
     return [
         instance_of(
-            each,
+            callee,
             version=rng.choice(("v1", "v2", "v3")),
             zone=rng.choice(("north", "west")),
             healthy=rng.random() < 0.85,
             enabled=rng.random() < 0.9,
             metadata=rng.choice(({}, {}, {}, {"lane": "gray"}, {"lane": "green"})),
         )
-        for each in callees
+        for callee in callees
     ]

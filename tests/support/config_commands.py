@@ -46,7 +46,7 @@ def with_commands_and_client(body: Callable[[Command, ssgovern.Registry], Awaita
                 aimed = replace(
                     target, json="--json" in words, group=parsed["group"] if "-g" in words else None
                 )
-                return int(await function(aimed, **{each: parsed[each] for each in own}))
+                return int(await function(aimed, **{option: parsed[option] for option in own}))
 
             async with connected(target) as registry:
                 await body(command, registry)

@@ -51,8 +51,8 @@ class Container:
         own = {"/etc": self._folder / "etc", "/dev/shm": self._folder / "shm"}
         for path, source in {**own, **self.mounts}.items():
             steps += [("mkdir", "-p", path), ("mount", "--bind", source, path)]
-        steps += [("mount", "-o", "remount,bind,ro", each) for each in ("/var/lib", "/")]
-        script = "\n".join([*(shlex.join(map(str, each)) for each in steps), 'exec "$@"'])
+        steps += [("mount", "-o", "remount,bind,ro", folder) for folder in ("/var/lib", "/")]
+        script = "\n".join([*(shlex.join(map(str, step)) for step in steps), 'exec "$@"'])
         # The capability to read any file stands in for a world-readable interpreter.
         rights = "-all,+dac_read_search"
         as_user = (

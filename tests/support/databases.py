@@ -164,7 +164,9 @@ def _serving(
         children = psutil.Process(process.pid).children()
         for child in children:
             child.kill()
-        wait_until(lambda: all(each.status() == psutil.STATUS_ZOMBIE for each in children))
+        wait_until(
+            lambda: all(descendant.status() == psutil.STATUS_ZOMBIE for descendant in children)
+        )
         process.kill()
         process.wait()
         process = start()

@@ -36,7 +36,7 @@ HEAD = "kind: entry\nservice: gateway\nrules:\n"
 
 
 def documents_of(text: str) -> list[RuleDocument]:
-    return [check_text(each).document for _, each in split_documents(text)]
+    return [check_text(document_text).document for _, document_text in split_documents(text)]
 
 
 def watch(watcher: CredentialWatcher, condition: Callable[[], bool]) -> None:
@@ -95,7 +95,7 @@ class Gateway:
             )
             for name in sorted(services_named(rules) - {"unknown"})
         }
-        for branch in (it for entry in rules.entries for it in entry.branches if it.address):
+        for branch in (rule for entry in rules.entries for rule in entry.branches if rule.address):
             if branch.target in self.instances:
                 server = compile_server(self.compiler, branch, self.instances[branch.target])
                 callees[callee_of(branch)] = server
@@ -106,7 +106,9 @@ class Gateway:
             options, rules, callees, self.credentials, guard=guard, filters=filters
         )
         resources = {
-            "clusters": [each for callee in callees.values() for each in callee.clusters.values()],
+            "clusters": [
+                cluster for callee in callees.values() for cluster in callee.clusters.values()
+            ],
             "endpoints": [e for callee in callees.values() for e in callee.endpoints.values()],
             "filters": [*made.extensions, *self.compiler.extensions().values()],
             "secrets": made.secrets,
@@ -143,7 +145,7 @@ class Gateway:
             status = int(request.headers.get("x-verdict", "401"))
             return web.Response(status=status, text="no", headers={**said, "location": "/login"})
         if "x-location" in request.headers:
-            cookies = [("set-cookie", each) for each in request.headers["x-cookies"].split("|")]
+            cookies = [("set-cookie", part) for part in request.headers["x-cookies"].split("|")]
             moved = [("location", request.headers["x-location"]), *cookies]
             return web.Response(status=302, headers=moved)
         if request.path == "/socket":
@@ -167,7 +169,7 @@ class Gateway:
         more["instance"] = request.transport and request.transport.get_extra_info("sockname")[1]
         own = {"x-powered-by": "test", "vary": "Cookie", "access-control-allow-credentials": "true"}
         own["access-control-allow-origin"] = "*"
-        own |= {name[8:]: each for name, each in seen.items() if name.startswith("x-reply-")}
+        own |= {name[8:]: value for name, value in seen.items() if name.startswith("x-reply-")}
         status = int(own.pop("status", 206 if "range" in seen else 200))
         return web.json_response(seen | more, headers=own, status=status)
 

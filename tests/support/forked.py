@@ -32,7 +32,7 @@ CLOCK_SHIFT = "TEST_CLOCK_SHIFT_S"
 _FORKS = multiprocessing.get_context("forkserver")
 _FORKS.set_forkserver_preload(
     [
-        *(each().callback.__module__ for each, _ in _commands().values()),
+        *(load().callback.__module__ for load, _ in _commands().values()),
         "uvloop",
         "ssgovern.cli.app",
         "ssgovern.server.node.process",

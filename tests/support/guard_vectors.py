@@ -95,7 +95,7 @@ def _ms(seconds: float) -> int:
 
 
 def _rules(**texts: str) -> RuleSet:
-    return RuleSet.of([check_text(text_of(*each)).document for each in texts.items()], WALL_S)
+    return RuleSet.of([check_text(text_of(*entry)).document for entry in texts.items()], WALL_S)
 
 
 def _state(call: GovernedCall | Admission) -> str:
@@ -123,14 +123,14 @@ class _Scene:
         born_ms = int((WALL_S + core.now_s) * 1000)
         self._instances = [
             Instance(
-                f"i{each}",
+                f"i{index}",
                 "10.0.0.1",
-                80 + each,
+                80 + index,
                 weight=self._rng.choice([100.0, 300.0]),
-                zone="west" if each == 2 else "east",
+                zone="west" if index == 2 else "east",
                 registered_at_ms=born_ms - self._rng.choice([2_000, 90_000]),
             )
-            for each in range(4)
+            for index in range(4)
         ]
 
     def steps(self) -> Iterator[dict[str, Any]]:
@@ -155,8 +155,8 @@ class _Scene:
     def _step(self, number: int) -> dict[str, Any]:
         core, rng = self._core, self._rng
         due = [
-            each
-            for each, (call, _, until_s) in self._open.items()
+            call_id
+            for call_id, (call, _, until_s) in self._open.items()
             if until_s <= core.now_s or (call.ticket and call.ticket.is_settled)
         ]
         if due or (self._open and rng.random() < 0.2 + len(self._open) / 12):

@@ -46,7 +46,7 @@ class HomeSite:
 
     def names(self, *, led_by: int = 0, not_at: int = 0) -> Iterator[str]:
         """Yield unused names with a certain primary, or that a certain node does not hold."""
-        rows = {each.shard: each for each in self.registry.cluster_status(shards=True).shards}
+        rows = {shard.shard: shard for shard in self.registry.cluster_status(shards=True).shards}
         for name in self._names:
             row = rows[shard_of("default", "default", name)]
             if led_by in (0, row.primary) and not_at not in row.holders:
@@ -78,7 +78,9 @@ class HomeSite:
         """Return the node of each subscriber, once there are as many as wanted."""
 
         def nodes() -> list[int]:
-            return [each.node_id for each in self.registry.subscribers(service).subscribers]
+            return [
+                subscriber.node_id for subscriber in self.registry.subscribers(service).subscribers
+            ]
 
         wait_until(lambda: wanted in (0, len(nodes())), nodes, WAIT_S)
         return nodes()

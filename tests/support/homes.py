@@ -31,7 +31,7 @@ def names_in(cluster: PolledCluster, *, led_by: int = 0, not_at: int = 0) -> Ite
 
 def holders_of(cluster: PolledCluster, service: str) -> list[str]:
     row = cluster.admin._session.map.rows[shard_of(*key_of(service))]
-    return [f"n{each}" for each in row.holders]
+    return [f"n{node_id}" for node_id in row.holders]
 
 
 class Callee:
@@ -65,7 +65,7 @@ class Callee:
             self._pairing.pass_list()
 
     def _on_list(self, instances: tuple[Instance, ...]) -> None:
-        self.ids = [each.id for each in instances if each.available]
+        self.ids = [instance.id for instance in instances if instance.available]
 
 
 class Program:
@@ -85,8 +85,8 @@ class Program:
         self._cluster.tasks.create_task(self._close_at_the_end())
         if own:
             await self.registry.register(own, host="h", port=port)
-        for each in callees:
-            await self.follow(each)
+        for callee in callees:
+            await self.follow(callee)
         return self
 
     async def follow(self, service: str) -> Callee:
@@ -99,13 +99,13 @@ class Program:
         try:
             await asyncio.Event().wait()
         finally:
-            for each in self.feeds:
-                await each.close()
+            for feed in self.feeds:
+                await feed.close()
             await self.registry.close()
 
     @property
     def is_current(self) -> bool:
-        return all(each.is_current for each in self.registry._watches._watches.values())
+        return all(watch.is_current for watch in self.registry._watches._watches.values())
 
     @property
     def feeding(self) -> list[int]:
@@ -114,4 +114,4 @@ class Program:
 
     @property
     def connected(self) -> list[int]:
-        return sorted(each.node_id for each in self.registry._session._links.ready())
+        return sorted(link.node_id for link in self.registry._session._links.ready())

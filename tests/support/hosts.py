@@ -79,10 +79,10 @@ class Hosts:
     def cut(self, some: Iterable[int], others: Iterable[int]) -> None:
         """Drop all packets between two groups of machines."""
         others = list(others)
-        for one in some:
+        for host in some:
             for other in others:
-                self.cut_one_way(one, other)
-                self.cut_one_way(other, one)
+                self.cut_one_way(host, other)
+                self.cut_one_way(other, host)
 
     def drop(
         self, number: int, *, inbound: str = "", outbound: str = "", verdict: str = "drop"

@@ -51,7 +51,7 @@ class NewCluster:
         asyncio.run(stop())
 
     def said(self) -> str:
-        return "".join(each.read_text() for each in sorted(self.place.glob("*.log")))
+        return "".join(path.read_text() for path in sorted(self.place.glob("*.log")))
 
     def status(self, port: int, token: str) -> int:
         """Return the status of a list of instances, from any server."""

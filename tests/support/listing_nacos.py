@@ -40,9 +40,9 @@ class ListingNacos(ThreadingHTTPServer):
         is_public = query.get("namespaceId", query.get("tenant", "")) in ("", "public")
         match path:
             case "/v1/console/namespaces":
-                return [{"namespace": each} for each in ("", *data.namespaces)]
+                return [{"namespace": namespace} for namespace in ("", *data.namespaces)]
             case "/v1/ns/catalog/services":
-                return [self._service(each) for each in data.instances if is_public]
+                return [self._service(instance) for instance in data.instances if is_public]
             case "/v1/ns/service":
                 form = data.services.get(name, {"metadata": "{}"})
                 cluster = data.instances[name]["clusterName"]

@@ -56,8 +56,8 @@ class Machine:
     def run(self, script: str) -> str:
         """Run commands as root, and return what they print. Raises ConnectionError on failure."""
         mounts = "".join(
-            f"mount -n --bind {shlex.quote(str(self._folder / each))} /{each}\n"
-            for each in ("etc", "run", "var/lib")
+            f"mount -n --bind {shlex.quote(str(self._folder / folder))} /{folder}\n"
+            for folder in ("etc", "run", "var/lib")
         )
         done = subprocess.run(
             [*self._network, "unshare", "--mount", "sh", "-ec", mounts + script],

@@ -27,7 +27,7 @@ class MaturityTables(NamedTuple):
 
 def maturity_tables(language: str) -> MaturityTables:
     text = (DOCS / language / "reference/maturity.md").read_text("utf-8")
-    tables = (each.splitlines()[2:] for each in text.split("\n\n") if each.startswith("|"))
+    tables = (part.splitlines()[2:] for part in text.split("\n\n") if part.startswith("|"))
     return MaturityTables(*([row.split("|")[1:-1] for row in rows] for rows in tables))
 
 

@@ -69,7 +69,10 @@ class EurekaUser:
     def seen(self, service: str) -> list[SeenThere]:
         answer = self.http.get(f"/eureka/apps/{service.upper()}")
         found = [] if answer.status_code == 404 else answer.json()["application"]["instance"]
-        return [SeenThere(it["port"]["$"], it["status"] == "UP", it["metadata"]) for it in found]
+        return [
+            SeenThere(instance["port"]["$"], instance["status"] == "UP", instance["metadata"])
+            for instance in found
+        ]
 
 
 class NacosUser:
@@ -99,8 +102,8 @@ class NacosUser:
     def seen(self, service: str) -> list[SeenThere]:
         answer = self.http.get("/nacos/v1/ns/instance/list", params={"serviceName": service})
         return [
-            SeenThere(it["port"], it["healthy"] and it["weight"] > 0, it["metadata"])
-            for it in answer.json()["hosts"]
+            SeenThere(host["port"], host["healthy"] and host["weight"] > 0, host["metadata"])
+            for host in answer.json()["hosts"]
         ]
 
     def publish(self, name: str, content: str) -> None:
@@ -137,11 +140,11 @@ class ConsulUser:
     def seen(self, service: str) -> list[SeenThere]:
         return [
             SeenThere(
-                it["Service"]["Port"],
-                all(check["Status"] == "passing" for check in it["Checks"]),
-                it["Service"]["Meta"],
+                entry["Service"]["Port"],
+                all(check["Status"] == "passing" for check in entry["Checks"]),
+                entry["Service"]["Meta"],
             )
-            for it in self.http.get(f"/v1/health/service/{service}").json()
+            for entry in self.http.get(f"/v1/health/service/{service}").json()
         ]
 
     def publish(self, name: str, content: str) -> None:
@@ -212,11 +215,16 @@ def move_and_go_back(old: OldUser, node: NodeProcess, folder: Path) -> str:
 
         def here(service: str) -> list[tuple[int, bool, bool]]:
             found = sdk.get(service)
-            return sorted((it.port, it.available, "ssg-origin" in it.metadata) for it in found)
+            return sorted(
+                (instance.port, instance.available, "ssg-origin" in instance.metadata)
+                for instance in found
+            )
 
         def there(service: str, *, with_idle: bool = True) -> list[tuple[int, bool]]:
-            found = [it for it in old.seen(service) if with_idle or it.takes_traffic]
-            return sorted((it.port, "ssg-origin" in it.metadata) for it in found)
+            found = [
+                sighting for sighting in old.seen(service) if with_idle or sighting.takes_traffic
+            ]
+            return sorted((sighting.port, "ssg-origin" in sighting.metadata) for sighting in found)
 
         for port in (8001, 8002):
             old.register(legacy, port)
@@ -234,7 +242,7 @@ def move_and_go_back(old: OldUser, node: NodeProcess, folder: Path) -> str:
             assert old.seen(modern)[0].metadata["lane"] == "green"
 
             old.switch(legacy, 8001, enabled=False)
-            runs.until(lambda: [it.enabled for it in sdk.get(legacy)], [False, True])
+            runs.until(lambda: [instance.enabled for instance in sdk.get(legacy)], [False, True])
             old.switch(legacy, 8001, enabled=True)
             runs.until(lambda: here(legacy), [(8001, True, True), (8002, True, True)])
 
@@ -272,7 +280,7 @@ def move_and_go_back(old: OldUser, node: NodeProcess, folder: Path) -> str:
         again = runs.once(*only, "--dry-run")
         assert (again.returncode, again.stdout) == (0, ""), again
         assert (here(legacy), there(modern)) == ([(8001, True, True)], [(9001, True)])
-        assert [it.service for it in sdk.services(group="default")] == [legacy, modern]
+        assert [service.service for service in sdk.services(group="default")] == [legacy, modern]
 
         assert runs.once(*only, "--remove-copies").returncode == 0
         runs.until(lambda: (here(legacy), there(modern)), ([], []))
@@ -290,7 +298,8 @@ def bring_configuration(old: NacosUser | ConsulUser, node: NodeProcess, folder: 
 
         def texts() -> dict[str, str]:
             return {
-                it.name: sdk.configuration.get(it.name).text for it in sdk.configuration.items()
+                item.name: sdk.configuration.get(item.name).text
+                for item in sdk.configuration.items()
             }
 
         old.publish(app, "a: 1")

@@ -48,7 +48,7 @@ def run_clients(main: Coroutine[Any, Any, None]) -> None:
 
 def _release_grpc() -> None:
     """Stop grpcio's thread, which runs for as long as a reference cycle holds a call."""
-    if any("_poll_wrapper" in each.name for each in threading.enumerate()):
+    if any("_poll_wrapper" in thread.name for thread in threading.enumerate()):
         gc.collect()
 
 
@@ -62,7 +62,7 @@ async def hosts(http: httpx.AsyncClient, service: str, **more: str) -> list[dict
 async def until_ports(http: httpx.AsyncClient, service: str, ports: list[int]) -> None:
     """Wait until exactly these ports are listed."""
     async with asyncio.timeout(60):
-        while sorted(each["port"] for each in await hosts(http, service)) != ports:
+        while sorted(host["port"] for host in await hosts(http, service)) != ports:
             await asyncio.sleep(0.02)
 
 
@@ -165,7 +165,7 @@ class NacosClient:
         """Wait for a push with exactly these ports; return its ServiceInfo."""
         while True:
             info: dict[str, Any] = (await self.pushed())["serviceInfo"]
-            if sorted(each["port"] for each in info["hosts"]) == ports:
+            if sorted(host["port"] for host in info["hosts"]) == ports:
                 return info
 
 

@@ -67,11 +67,11 @@ class NacosUser:
 
     def namespace_names(self) -> dict[str, str]:
         rows = self.http.get(self._namespaces + "/list" * self.is_v3).json()["data"]
-        return {each["namespace"]: each["namespaceShowName"] for each in rows}
+        return {row["namespace"]: row["namespaceShowName"] for row in rows}
 
     def instance(self, method: str, service: str, port: int, **fields: Any) -> None:
         """Register, update or deregister. An instance needs no heartbeats for two minutes."""
-        times = {f"preserved.{it}.timeout": "120000" for it in ("heart.beat", "ip.delete")}
+        times = {f"preserved.{name}.timeout": "120000" for name in ("heart.beat", "ip.delete")}
         metadata = fields.pop("metadata", {}) | (times if method == "POST" else {})
         fields |= {"ip": HOST, "port": port, "metadata": json.dumps(metadata)}
         self._send(method, f"{self._ns}/instance", self._service(service) | fields)
@@ -88,7 +88,9 @@ class NacosUser:
 
     def ports(self, service: str) -> list[tuple[int, bool]]:
         """Return each instance's port, and whether it is a copy."""
-        return sorted((it["port"], "ssg-origin" in it["metadata"]) for it in self.hosts(service))
+        return sorted(
+            (host["port"], "ssg-origin" in host["metadata"]) for host in self.hosts(service)
+        )
 
     def set_threshold(self, service: str, threshold: float) -> None:
         fields = {"protectThreshold": threshold, "metadata": '{"team":"shop"}', "ephemeral": True}
@@ -166,7 +168,7 @@ class Move:
         self.new.http.headers["accessToken"] = self.token
         # A real Nacos serves several tests, and each leaves the namespaces of the others alone.
         others = sorted(filter(None, self.old.namespace_names().keys() - {"public"}))
-        self._skipping = [word for each in others for word in ("--skip", f"{each}/*")]
+        self._skipping = [word for namespace in others for word in ("--skip", f"{namespace}/*")]
         self.old.create_namespace(self.namespace, "Shop")
         self.log.touch()
 
@@ -235,15 +237,20 @@ def carry_everything(move: Move) -> None:
 
     with move.bridge():
         move.until(
-            lambda: [it.enabled for it in move.sdk.get("orders", group=GROUP)], [True, False]
+            lambda: [instance.enabled for instance in move.sdk.get("orders", group=GROUP)],
+            [True, False],
         )
         [host] = new.hosts("orders")
         assert (host["clusterName"], host["metadata"]["lane"]) == ("z1", "blue")
-        move.until(lambda: [it["ephemeral"] for it in new.hosts("db")], [False])
+        move.until(lambda: [instance["ephemeral"] for instance in new.hosts("db")], [False])
         move.until(lambda: new.threshold("orders"), 0.5)
         move.until(lambda: new.beta("a.yaml"), "a: 2")
         item = new.item("a.yaml")
-        assert [item[it] for it in ("desc", "configTags", "appName")] == ["说明", "a,b", "shop"]
+        assert [item[field] for field in ("desc", "configTags", "appName")] == [
+            "说明",
+            "a,b",
+            "shop",
+        ]
         move.until(lambda: new.namespace_names().get(move.namespace), "Shop")
         for content in ("{", "{{", "{}"):
             old.publish("broken.json", content, type="json")
@@ -289,11 +296,11 @@ def keep_every_change(move: Move) -> None:
     for name in names:
         old.publish(name, "1")
     with move.bridge():
-        move.until(lambda: [new.content(each) for each in names], ["1"] * 5)
+        move.until(lambda: [new.content(key) for key in names], ["1"] * 5)
         new.publish("reverted", "2")
         move.until(lambda: old.content("reverted"), "2")
         move.settles()
-        assert [move.versions(each) for each in names] == [1, 1, 1, 2, 1]
+        assert [move.versions(key) for key in names] == [1, 1, 1, 2, 1]
     new.publish("here", "ours")
     old.publish("there", "theirs")
     new.publish("both", "ours")
@@ -305,8 +312,8 @@ def keep_every_change(move: Move) -> None:
         move.says("SHOP/both has changed on both sides, and they differ in content")
         move.says("SHOP/deleted has changed on both sides, and it is deleted in Nacos")
         move.settles()
-        assert [new.content(each) for each in names] == ["ours", "theirs", "ours", "1", "ours"]
-        assert [old.content(each) for each in names] == ["ours", "theirs", "theirs", "1", None]
+        assert [new.content(key) for key in names] == ["ours", "theirs", "ours", "1", "ours"]
+        assert [old.content(key) for key in names] == ["ours", "theirs", "theirs", "1", None]
         move.until(lambda: "need a person's decision: 2" in move.run("doctor").stdout, wanted=True)
         old.publish("both", "ours")
         move.says("SHOP/both is equal on both sides again")
@@ -367,7 +374,7 @@ def guard_secrets_and_approvals(move: Move) -> None:
         move.settles()
         assert (old.content("guarded"), old.content("cipher-db")) == ("1", "password: 1")
         assert old.item("own") == {}
-        assert [old.item("cipher-sealed")[it] for it in ("content", "encryptedDataKey")] == [
+        assert [old.item("cipher-sealed")[field] for field in ("content", "encryptedDataKey")] == [
             *("BBBB", "key-2")
         ]
         approver.configuration.approve("guarded", proposed.proposal, group=GROUP)
@@ -389,9 +396,11 @@ def carry_operators_changes(move: Move) -> None:
     old.instance("PUT", "orders", 8002, weight=3, metadata={"lane": "green"})
 
     def shown(side: NacosUser) -> list[tuple[object, ...]]:
-        hosts = sorted(side.hosts("orders"), key=lambda it: it["port"])
-        marked = [(it, "ssg-origin" in it["metadata"]) for it in hosts]
-        return [(it["port"], it["weight"], it["metadata"]["lane"], mark) for it, mark in marked]
+        hosts = sorted(side.hosts("orders"), key=lambda host: host["port"])
+        marked = [(host, "ssg-origin" in host["metadata"]) for host in hosts]
+        return [
+            (host["port"], host["weight"], host["metadata"]["lane"], mark) for host, mark in marked
+        ]
 
     with move.bridge():
         move.until(lambda: shown(new), [(8002, 3.0, "green", True)])
@@ -425,7 +434,8 @@ def report_undone_changes(move: Move) -> None:
 def carry_uncreated_namespaces(move: Move) -> None:
     """Regression: items, and in Nacos 3 also services, stayed behind if nobody created theirs."""
     old, new = (
-        NacosUser(it.http, f"{move.namespace}-items", is_v3=it.is_v3) for it in (move.old, move.new)
+        NacosUser(user.http, f"{move.namespace}-items", is_v3=user.is_v3)
+        for user in (move.old, move.new)
     )
     old.publish("mapping", "orders")
     move.old.namespace = move.new.namespace = f"{move.namespace}-services"
@@ -465,7 +475,9 @@ def survive_failures(move: Move, unused_port: int) -> None:
     new.instance("POST", "search", 8002)
 
     def everything() -> list[object]:
-        found: list[object] = [it.ports(name) for it in (old, new) for name in ("orders", "search")]
+        found: list[object] = [
+            user.ports(name) for user in (old, new) for name in ("orders", "search")
+        ]
         return [*found, old.content("kept"), new.content("kept")]
 
     expected = [[(8001, False)], [(8002, True)], [(8001, True)], [(8002, False)], "1", "1"]

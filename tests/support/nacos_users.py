@@ -44,7 +44,7 @@ def old_token(user: str, life_s: int = 18_000, secret: bytes = SECRET, bits: int
 
 def dump() -> str:
     """Return `accounts` in the layout of mysqldump."""
-    users = ",".join(f"('{name}','{each}',1)" for name, each in accounts().users.items())
+    users = ",".join(f"('{name}','{user}',1)" for name, user in accounts().users.items())
     return f"""\
 -- MySQL dump 10.13  Distrib 8.0.36, for Linux (x86_64)
 /*!40111 SET @OLD_SQL_NOTES=@@SQL_NOTES, SQL_NOTES=0 */;

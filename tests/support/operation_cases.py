@@ -41,7 +41,7 @@ class Case(NamedTuple):
     """`failed` if the guard admits the request, but this node alone cannot carry it out."""
 
 
-nacos, consul, eureka = (partial(port, each) for each in ("nacos", "consul", "eureka"))
+nacos, consul, eureka = (partial(port, protocol) for protocol in ("nacos", "consul", "eureka"))
 
 # --- instances ----------------------------------------------------------------------------
 
@@ -451,8 +451,8 @@ _OF_RELEASES = [
         ],
     ),
     *(
-        Case(f"rollouts.{each}", "config-publish read", _rollout, _commands(each))
-        for each in ("promote", "hold", "abort")
+        Case(f"rollouts.{verb}", "config-publish read", _rollout, _commands(verb))
+        for verb in ("promote", "hold", "abort")
     ),
     Case(
         "rollouts.resume",
@@ -535,9 +535,9 @@ async def _open_transaction(scene: Scene) -> None:
 async def _stuck_transaction(scene: Scene) -> None:
     operator = TransactionOperator(scene.admin)
     # An earlier one would hold the same rows.
-    for each in (await operator.unfinished("", 10, only_stuck=False)).transactions:
-        if each.branch_count:
-            await operator.intervene(each.id, "settle", "all")
+    for transaction in (await operator.unfinished("", 10, only_stuck=False)).transactions:
+        if transaction.branch_count:
+            await operator.intervene(transaction.id, "settle", "all")
     scene.facts["XID"] = await stuck_transfer(scene.admin)
 
 
@@ -585,67 +585,71 @@ def _of_access(verb: str, call: Callable[[Access, Scene], Awaitable[object]], *w
 _OF_ADMINS = [
     _of_cluster(
         "leave",
-        lambda it: it.cluster_leave(9),
+        lambda registry: registry.cluster_leave(9),
         api("POST /cluster/leave", node=9),
         console("/nodes/9/leave"),
     ),
     _of_cluster(
         "stay",
-        lambda it: it.cluster_stay(9),
+        lambda registry: registry.cluster_stay(9),
         api("POST /cluster/stay", node=9),
         console("/nodes/9/stay"),
     ),
     _of_cluster(
         "transfer",
-        lambda it: it.cluster_transfer(0, 9),
+        lambda registry: registry.cluster_transfer(0, 9),
         api("POST /cluster/transfer", shard=0, to=9),
         console("/shards/0/transfer/9"),
     ),
     _of_cluster(
         "transfer_controller",
-        lambda it: it.cluster_transfer_controller(9),
+        lambda registry: registry.cluster_transfer_controller(9),
         api("POST /cluster/transfer-controller", node=9),
         console("/nodes/9/controller"),
     ),
     _of_cluster(
         "settings",
-        lambda it: it.cluster_settings(moves_max=3),
+        lambda registry: registry.cluster_settings(moves_max=3),
         api("POST /cluster/settings", moves_max=4),
     ),
-    _of_cluster("candidates", lambda it: it.cluster_candidates(add=9)),
-    _of_cluster("unclean", lambda it: it.cluster_unclean(0, 9)),
+    _of_cluster("candidates", lambda registry: registry.cluster_candidates(add=9)),
+    _of_cluster("unclean", lambda registry: registry.cluster_unclean(0, 9)),
     _of_access(
         "set_user",
-        lambda it, s: it.set_user(s.name, disabled=True),
+        lambda access, s: access.set_user(s.name, disabled=True),
         console("/access/users/NAME/disable"),
         console("/convert/users", user="NAME"),
         console("/access/users/add", name="NAME-new", password=PASSWORD, roles="reader"),
     ),
     _of_access(
-        "remove_user", lambda it, s: it.remove_user(s.name), console("/access/users/NAME/remove")
+        "remove_user",
+        lambda access, s: access.remove_user(s.name),
+        console("/access/users/NAME/remove"),
     ),
     _of_access(
         "set_role",
-        lambda it, s: it.set_role(s.name, [("*", "*", ["read"])]),
+        lambda access, s: access.set_role(s.name, [("*", "*", ["read"])]),
         console(
             "/access/roles/NAME/set", **{"namespace.0": "*", "service.0": "*", "actions.0": "read"}
         ),
         console(f"/grant{_PAGE}", calls="stock"),
     ),
     _of_access(
-        "remove_role", lambda it, s: it.remove_role(s.name), console("/access/roles/NAME/remove")
+        "remove_role",
+        lambda access, s: access.remove_role(s.name),
+        console("/access/roles/NAME/remove"),
     ),
     _of_access(
         "create_token",
-        lambda it, _: it.create_token(roles=["reader"]),
+        lambda access, _: access.create_token(roles=["reader"]),
         console("/access/tokens/add", roles="reader", days=7),
     ),
     _of_access(
         "revoke_token",
-        lambda it, s: it.revoke_token(s.facts["TOKEN"]),
+        lambda access, s: access.revoke_token(s.facts["TOKEN"]),
         console("/access/tokens/TOKEN/revoke"),
     ),
-    _of_access("back_up_access", lambda it, _: it.for_backup()),
+    _of_access("back_up_access", lambda access, _: access.for_backup()),
 ]
 
 AREAS = {

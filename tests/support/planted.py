@@ -118,9 +118,9 @@ def checked(*arguments: str) -> tuple[int, dict[str, Any]]:
 def found_in(report: dict[str, Any], *levels: str) -> set[tuple[str, str]]:
     """Return the code of each finding, with the bare name of its subject."""
     return {
-        (each["code"], each["subject"].partition(" at ")[0].rpartition("/")[2])
-        for each in report["findings"]
-        if each["level"] in levels
+        (finding["code"], finding["subject"].partition(" at ")[0].rpartition("/")[2])
+        for finding in report["findings"]
+        if finding["level"] in levels
     }
 
 
@@ -147,7 +147,7 @@ def compare_other(old: OldUser, node: NodeProcess, folder: Path) -> None:
             assert bridge.once("--once", *(("--config", "*") if has_keys else ())).returncode == 0
             until_found(set())
             code, report = checked(*arguments)
-            assert (code, [each["application"] for each in report["old_clients"]]) == (
+            assert (code, [client["application"] for client in report["old_clients"]]) == (
                 0,
                 ["theirs"],
             )

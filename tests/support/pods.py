@@ -44,12 +44,16 @@ def plain_manifest(variant: str) -> str:
 def manifests(text: str | None = None) -> dict[tuple[str, str], Any]:
     """Return manifests by kind and name; by default, the plain ones with TLS."""
     documents = yaml.safe_load_all(plain_manifest("tls") if text is None else text)
-    return {(each["kind"], each["metadata"]["name"]): each for each in documents if each}
+    return {
+        (document["kind"], document["metadata"]["name"]): document
+        for document in documents
+        if document
+    }
 
 
 def files_in(folder: Path) -> dict[str, bytes]:
     """Return the keys of the Secret that `--from-file` makes of a folder."""
-    return {each.name: each.read_bytes() for each in folder.iterdir()}
+    return {path.name: path.read_bytes() for path in folder.iterdir()}
 
 
 def generated_secrets(folder: Path) -> dict[str, dict[str, bytes]]:
@@ -89,7 +93,9 @@ class Pods:
         return container
 
     def logs(self) -> str:
-        return "\n".join(f"{n}: {it.log.read_text()[-2000:]}" for n, it in self.containers.items())
+        return "\n".join(
+            f"{n}: {container.log.read_text()[-2000:]}" for n, container in self.containers.items()
+        )
 
     def _volume(self, claim: str) -> Path:
         path = self._root / claim
@@ -108,7 +114,7 @@ class Pods:
     def _files(self, source: Any) -> dict[str, bytes]:
         if "projected" in source:
             parts = source["projected"]["sources"]
-            return {path: text for each in parts for path, text in self._files(each).items()}
+            return {path: text for part in parts for path, text in self._files(part).items()}
         if "configMap" in source:
             texts = self.manifests["ConfigMap", source["configMap"]["name"]]["data"]
             return {path: text.encode() for path, text in texts.items()}
@@ -116,8 +122,10 @@ class Pods:
         keys = self.secrets[secret.get("secretName") or secret["name"]]
         if "items" not in secret:
             return keys
-        items = [it for it in secret["items"] if it["key"] in keys or not secret.get("optional")]
-        return {each["path"]: keys[each["key"]] for each in items}
+        items = [
+            item for item in secret["items"] if item["key"] in keys or not secret.get("optional")
+        ]
+        return {item["path"]: keys[item["key"]] for item in items}
 
     def _projected(self, folder: Path, source: Any) -> Path:
         """Write a Secret's files with the links and the group that a kubelet gives them."""
@@ -140,7 +148,7 @@ class Pods:
         number = self.numbers[name]
         container = Container(self._root / name, self.hosts.launcher(number))
         self.containers[name] = container
-        sources = {each["name"]: each for each in pod["volumes"] if "emptyDir" not in each}
+        sources = {volume["name"]: volume for volume in pod["volumes"] if "emptyDir" not in volume}
         for mount in spec["volumeMounts"]:
             claim, source = f"{mount['name']}-{name}", sources.get(mount["name"])
             folder = self._projected(self._root / claim, source) if source else self._volume(claim)
@@ -158,13 +166,15 @@ class Pods:
         def expanded(text: str) -> str:
             return re.sub(r"\$\((\w+)\)", lambda found: container.variables[found[1]], text)
 
-        for each in spec["env"]:
-            source = each.get("valueFrom")
-            value = fields[source["fieldRef"]["fieldPath"]] if source else expanded(each["value"])
-            container.variables[each["name"]] = value
+        for variable in spec["env"]:
+            source = variable.get("valueFrom")
+            value = (
+                fields[source["fieldRef"]["fieldPath"]] if source else expanded(variable["value"])
+            )
+            container.variables[variable["name"]] = value
         with self.hosts.on(number):
-            for each in pod["securityContext"].get("sysctls", ()):
-                Path("/proc/sys", *each["name"].split(".")).write_text(each["value"])
+            for sysctl in pod["securityContext"].get("sysctls", ()):
+                Path("/proc/sys", *sysctl["name"].split(".")).write_text(sysctl["value"])
         container.start([*map(expanded, spec.get("args", ()))], spec.get("command"))
 
     def is_ready(self, name: str) -> bool:
@@ -180,7 +190,7 @@ class Pods:
                 socket.create_connection((host, port), timeout=5).close()
                 return True
             address = f"{probe['scheme'].lower()}://{host}:{port}{probe['path']}"
-            headers = {each["name"]: each["value"] for each in probe.get("httpHeaders", ())}
+            headers = {header["name"]: header["value"] for header in probe.get("httpHeaders", ())}
             try:
                 return httpx.get(address, headers=headers, verify=False, trust_env=False).is_success
             except httpx.TransportError as error:
@@ -195,5 +205,5 @@ class Pods:
         return self.containers[name].stop()
 
     def kill(self) -> None:
-        for each in self.containers.values():
-            each.kill()
+        for container in self.containers.values():
+            container.kill()

@@ -65,7 +65,7 @@ class Poller:
     ) -> None:
         self.name, self.node, self.id = name, node, f"{name}-process"
         self.authorization = token and f"Bearer {token}"
-        self.services: dict[str, dict[str, Any]] = {each: {"tag": ""} for each in services}
+        self.services: dict[str, dict[str, Any]] = {service: {"tag": ""} for service in services}
         self.items: dict[str, dict[str, Any]] = {e: {"tag": "", "version": 0} for e in items}
         self.own = ""
         """The one of its services that it serves."""
@@ -81,11 +81,11 @@ class Poller:
         self._sent: object = None
 
     def ids(self, service: str) -> list[str]:
-        return [each["id"] for each in self.services[service].get("instances", ())]
+        return [instance["id"] for instance in self.services[service].get("instances", ())]
 
     @property
     def is_served(self) -> bool:
-        return all(each["tag"] for each in (*self.services.values(), *self.items.values()))
+        return all(known["tag"] for known in (*self.services.values(), *self.items.values()))
 
     def lease_token(self) -> str:
         secret = urlsafe_b64encode(blake2b(self.id.encode(), digest_size=16).digest())
@@ -102,12 +102,12 @@ class Poller:
     def state(self) -> dict[str, object]:
         who = {"name": self.name, "host": self.name, "labels": self.labels}
         services = [
-            {"service": name, "own": name == self.own, "applied": each["tag"]}
-            for name, each in self.services.items()
+            {"service": name, "own": name == self.own, "applied": service["tag"]}
+            for name, service in self.services.items()
         ]
         items = [
-            {"name": name, "received": each["tag"], "version": each["version"]}
-            for name, each in self.items.items()
+            {"name": name, "received": item["tag"], "version": item["version"]}
+            for name, item in self.items.items()
         ]
         return {
             "services": who | {"features": FULL, "services": services} if services else None,
@@ -156,14 +156,17 @@ class Poller:
                 await asyncio.sleep(0.2)
 
     def _apply(self, answer: dict[str, Any]) -> None:
-        for each in answer["services"]:
-            known, new = self.services[each["service"]], dict(each)
-            if each.get("since"):
-                assert each["since"] == known["tag"]
-                by_id = {one["id"]: one for one in (*known["instances"], *each["instances"])}
-                new["instances"] = [by_id[e] for e in sorted(by_id) if e not in each["removed"]]
-            self.services[each["service"]] = new
-        self.items |= {each["name"]: each for each in answer["items"]}
+        for service in answer["services"]:
+            known, new = self.services[service["service"]], dict(service)
+            if service.get("since"):
+                assert service["since"] == known["tag"]
+                by_id = {
+                    instance["id"]: instance
+                    for instance in (*known["instances"], *service["instances"])
+                }
+                new["instances"] = [by_id[e] for e in sorted(by_id) if e not in service["removed"]]
+            self.services[service["service"]] = new
+        self.items |= {item["name"]: item for item in answer["items"]}
         if answer["lease_lost"]:
             self.lease = None
 
@@ -191,7 +194,7 @@ class PolledCluster:
 
     def start(self, *pollers: Poller) -> list[asyncio.Task[None]]:
         """Let programs poll until the test ends."""
-        return [self.tasks.create_task(each.run()) for each in pollers]
+        return [self.tasks.create_task(poller.run()) for poller in pollers]
 
     async def in_node(self, node: int, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on a node's own event loop."""
@@ -260,4 +263,4 @@ def with_polled_cluster(
         assert world.run_until(lambda: bool(outcome), 900.0), world.exits
         for error in filter(None, outcome):
             raise error
-        assert not [each for each in world.exits if each.cause], world.exits
+        assert not [process_exit for process_exit in world.exits if process_exit.cause], world.exits

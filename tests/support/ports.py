@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 BLOCK_SIZE = 50
-_BLOCKS = [each for each in range(20_000, 32_000, BLOCK_SIZE) if each // 1000 % 2 == 0]
+_BLOCKS = [index for index in range(20_000, 32_000, BLOCK_SIZE) if index // 1000 % 2 == 0]
 """Below the ports of outgoing connections.
 
 Every other thousand is left out, because a Nacos port also takes the port 1000 above it, for gRPC.

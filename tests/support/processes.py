@@ -24,7 +24,7 @@ def pause(pid: int) -> None:
     """
     os.kill(pid, signal.SIGSTOP)
     threads = psutil.Process(pid).threads if sys.platform == "linux" else list
-    wait_until(lambda: not any(_runs(each.id) for each in threads()))
+    wait_until(lambda: not any(_runs(thread.id) for thread in threads()))
 
 
 def _runs(thread_id: int) -> bool:

@@ -51,7 +51,7 @@ class StoreUnderTest:
         assert not self.stores.send("traces", body, namespace=self.namespace).dropped
 
     def send_logs(self, service: str, *logs: dict[str, Any], **fields: Any) -> None:
-        timed = [{"time_us": self.at_ms * 1000 + i, **each} for i, each in enumerate(logs)]
+        timed = [{"time_us": self.at_ms * 1000 + i, **log} for i, log in enumerate(logs)]
         body = report(service, namespace=self.namespace, logs=timed, **fields)
         assert not self.stores.send("report", body).dropped
 
@@ -59,10 +59,10 @@ class StoreUnderTest:
         return self.stores.ask(kind(**{"namespace": self.namespace, **fields}), visible=visible)
 
     def traces(self, **fields: Any) -> list[bytes]:
-        return [bytes.fromhex(each.trace_id) for each in self.ask(q.TracesQuery, **fields).traces]
+        return [bytes.fromhex(trace.trace_id) for trace in self.ask(q.TracesQuery, **fields).traces]
 
     def bodies(self, **fields: Any) -> list[str]:
-        return [each.body for each in self.ask(q.LogsQuery, **fields).logs]
+        return [log.body for log in self.ask(q.LogsQuery, **fields).logs]
 
 
 class RecordStoreContract:
@@ -150,8 +150,8 @@ class RecordStoreContract:
         self.settle()
         trace = store.ask(q.TraceQuery, trace_id=root["trace_id"].hex())
         assert (len(trace.spans), trace.more) == (2_000, True)
-        kept = [each.span_id for each in (trace.spans[0], *trace.spans[-2:])]
-        assert kept == [each["span_id"].hex() for each in (root, parent, failed)]
+        kept = [record.span_id for record in (trace.spans[0], *trace.spans[-2:])]
+        assert kept == [record["span_id"].hex() for record in (root, parent, failed)]
         assert [(e.trace_id, e.span_id) for e in trace.spans[-1].links] == [("07" * 16, "08" * 8)]
 
     def test_spans_are_found_by_each_condition(self, store: StoreUnderTest) -> None:
@@ -177,7 +177,7 @@ class RecordStoreContract:
             *(({k: v}, [call]) for k, v in {"name": "get", "peer": "db", "lane": "gray"}.items()),
             *(({k: v}, [call]) for k, v in {"version": "2", "instance": "i"}.items()),
         ]:
-            assert store.traces(**fields) == [each["trace_id"] for each in wanted], fields
+            assert store.traces(**fields) == [record["trace_id"] for record in wanted], fields
         assert store.ask(q.SpanNamesQuery).names == ["a", "ab"]
         assert store.ask(q.SpanNamesQuery, service="ab").names == ["get"]
 
@@ -226,7 +226,7 @@ class RecordStoreContract:
             '!"no stock" level!=warn': [3],
             "service!=b host.name!=box exception.type!=KeyError": [1],
         }.items():
-            assert store.bodies(text=text) == [bodies[each] for each in wanted], text
+            assert store.bodies(text=text) == [bodies[index] for index in wanted], text
 
     def test_spans_are_searched_by_words_and_fields(self, store: StoreUnderTest) -> None:
         """Names, attributes of any type, exceptions and the sender's resource are searched."""
@@ -253,7 +253,7 @@ class RecordStoreContract:
             "!404 env!=test": [failed],
             "guid:x-request-id=a=b": [other],
         }.items():
-            assert store.traces(text=text) == [each["trace_id"] for each in wanted], text
+            assert store.traces(text=text) == [record["trace_id"] for record in wanted], text
 
     def test_lines_are_counted_by_time_level_and_exception(self, store: StoreUnderTest) -> None:
         """A summary counts the lines that the same search lists."""
@@ -269,12 +269,14 @@ class RecordStoreContract:
         found = store.ask(q.LogSummaryQuery, text="x -", step_ms=5000)
         assert not found.points
         found = store.ask(q.LogSummaryQuery, text="x", step_ms=5000, limit=2)
-        assert [(each.time_ms - at_ms, each.levels) for each in found.points] == [
+        assert [(point.time_ms - at_ms, point.levels) for point in found.points] == [
             (-10_000, {"error": 1}),
             (-5000, {"error": 2, "info": 2}),
             (0, {"error": 1}),
         ]
-        assert [(each.type, each.lines, each.services) for each in found.exceptions] == [
+        assert [
+            (exception.type, exception.lines, exception.services) for exception in found.exceptions
+        ] == [
             ("Key", 2, ["a", "b"]),
             ('O"dd', 1, ["a"]),
             ("(other)", 1, ["a"]),
@@ -305,7 +307,7 @@ class RecordStoreContract:
         assert store.ask(q.SpanNamesQuery, service="a").names == sorted(ODD_TEXTS)
         for text, sent in spans.items():
             assert store.traces(name=text) == [sent["trace_id"]], text
-            holding = [each for each in reversed(ODD_TEXTS) if text.lower() in each.lower()]
+            holding = [other for other in reversed(ODD_TEXTS) if text.lower() in other.lower()]
             phrase = str(SearchTerm("", text.upper()))
             assert store.bodies(text=phrase, service="a") == holding, text
             assert store.bodies(text=phrase, service="b") == holding, text
@@ -316,8 +318,8 @@ class RecordStoreContract:
     def test_a_reader_sees_only_its_namespace_and_services(self, store: StoreUnderTest) -> None:
         """Patterns of rights match whole names, and only their stars are special."""
         sent = {name: store.span() for name in ("shop.web", "shopXweb", "myshop.web", "bank")}
-        for service, each in sent.items():
-            store.send_spans(service, each)
+        for service, record in sent.items():
+            store.send_spans(service, record)
             store.send_logs(service, {"body": service})
         self.settle()
         for visible, wanted in [
@@ -329,7 +331,7 @@ class RecordStoreContract:
         ]:
             assert sorted(store.bodies(visible=visible)) == wanted
             assert store.ask(q.SpanNamesQuery, visible).names == wanted
-            assert set(store.traces(visible=visible)) == {sent[each]["trace_id"] for each in wanted}
+            assert set(store.traces(visible=visible)) == {sent[name]["trace_id"] for name in wanted}
         with pytest.raises(NotFoundError):
             store.ask(q.TraceQuery, ["shop.*"], trace_id=sent["bank"]["trace_id"].hex())
         assert not store.traces(namespace=store.namespace[:-1])

@@ -22,7 +22,7 @@ def documented_grants(page: str, role: str, **renamed: str) -> list[str]:
         found.append(words[1::2])
     assert found[0] == found[1], "the languages name different grants"
     for old, new in renamed.items():
-        found[0] = [each.replace(old, new) for each in found[0]]
+        found[0] = [part.replace(old, new) for part in found[0]]
     return found[0]
 
 
@@ -30,7 +30,9 @@ def documented_needs(page: str, service: str) -> list[str]:
     """Return the options of a page's `access grant SERVICE`."""
     english, chinese = (
         re.findall(rf"access grant {service} ([^)\n]*)", text.replace("\\\n", ""))
-        for text in ((DOCS / each / f"{page}.md").read_text("utf-8") for each in ("en", "zh"))
+        for text in (
+            (DOCS / language / f"{page}.md").read_text("utf-8") for language in ("en", "zh")
+        )
     )
     assert english == chinese, "the languages name different options"
     [options] = english
@@ -46,7 +48,7 @@ def granted_token(admin: Mapping[str, str], service: str, *options: str) -> str:
 
 def token_with(admin: Mapping[str, str], role: str, *grants: str) -> str:
     """Return a token of a role, which is set first if it has grants. `admin` is an environment."""
-    options = [word for each in grants for word in ("--grant", each)]
+    options = [word for grant in grants for word in ("--grant", grant)]
     commands = [("roles", "set", role, *options)] if grants else []
     for words in (*commands, ("tokens", "create", "--role", role, "--json")):
         done = run_forked("access", *words, env=admin)

@@ -87,7 +87,9 @@ class Walk:
         self._mood["new"] = rng.choice(("well", "well", "well", "failing"))
         self._all = [Instance(f"h{n}:1", f"h{n}", 1, version=f"v{1 + n // 2}") for n in range(4)]
         earlier = range(START_MS - 100_000, START_MS, 10_000)
-        self._before = [Interval(each, Calls(), _WELL) for each in earlier] * (rng.random() < 0.9)
+        self._before = [Interval(start_ms, Calls(), _WELL) for start_ms in earlier] * (
+            rng.random() < 0.9
+        )
         self._counts: list[Interval] = []
         self._callers: list[callers.CallerInterval] = []
 

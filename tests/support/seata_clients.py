@@ -67,9 +67,9 @@ class Client:
                 while (frame := parser.next_frame()) is not None:
                     self._on_frame(frame)
         self.closed.set()
-        for each in self._waiting.values():
-            if not each.done():
-                each.set_result(None)
+        for future in self._waiting.values():
+            if not future.done():
+                future.set_result(None)
 
     def _on_frame(self, frame: wire.Frame) -> None:
         if frame.kind == FrameKind.REQUEST:

@@ -53,7 +53,7 @@ class SmallNacos:
         if headers.get("authorization") != f"Bearer {_TOKEN}":
             return 403, "user not found!"
         if self.cluster and path.startswith("/v1/core/cluster/"):
-            rows = {each: {"address": f"127.0.0.1:{each.port}"} for each in self.cluster}
+            rows = {server: {"address": f"127.0.0.1:{server.port}"} for server in self.cluster}
             return 200, rows[self] if path.endswith("self") else list(rows.values())
         if path == "/v1/cs/configs":
             return self._configs(method, fields, headers)
@@ -98,9 +98,9 @@ class SmallNacos:
         answer: object = "ok"
         match route:
             case "GET service/names":
-                answer = {"META-INF/services": {each[0]: [] for each in self.hosts}}
+                answer = {"META-INF/services": {address[0]: [] for address in self.hosts}}
             case "GET catalog/services":
-                answer = [self._row(each) for each in self.hosts if each[0] == key[0]]
+                answer = [self._row(address) for address in self.hosts if address[0] == key[0]]
             case "GET service" | "GET catalog/instances" if key not in self.hosts:
                 return 500, "service is not found!"
             case "GET service":
@@ -111,7 +111,7 @@ class SmallNacos:
             case "GET catalog/instances":
                 answer = {"list": self._listed(key)}
             case "GET instance/list":
-                answer = {"hosts": [each for each in self._listed(key) if each["enabled"]]}
+                answer = {"hosts": [row for row in self._listed(key) if row["enabled"]]}
             case "POST instance":
                 self.hosts.setdefault(key, {})[place] = state | {
                     "ip": place[0],
@@ -134,10 +134,10 @@ class SmallNacos:
 
     def _row(self, key: Key) -> dict[str, Any]:
         clusters: dict[str, dict[str, list[Any]]] = {}
-        for each in self._listed(key):
-            host = {name: each[name] for name in ("ip", "port", "weight", "enabled", "valid")}
-            hosts = clusters.setdefault(each["clusterName"], {"hosts": []})["hosts"]
-            hosts.append(host | {"metadata": each["metadata"]})
+        for row in self._listed(key):
+            host = {name: row[name] for name in ("ip", "port", "weight", "enabled", "valid")}
+            hosts = clusters.setdefault(row["clusterName"], {"hosts": []})["hosts"]
+            hosts.append(host | {"metadata": row["metadata"]})
         return {"groupName": key[1], "serviceName": key[2], "clusterMap": clusters}
 
     def _configs(self, method: str, fields: Fields, headers: Fields) -> Answer:
@@ -157,8 +157,8 @@ class SmallNacos:
         elif "search" in fields:
             size, names = int(fields["pageSize"]), ("group", "dataId", "content", "appName")
             rows = [
-                {"tenant": k[0]} | {n: it.get(n) for n in names}
-                for k, it in store.items()
+                {"tenant": k[0]} | {n: stored.get(n) for n in names}
+                for k, stored in store.items()
                 if k[0] == key[0] or (key[0], fields["search"]) == ("*", "blur")
             ]
             return 200, {"pageItems": rows[(int(fields["pageNo"]) - 1) * size :][:size]}

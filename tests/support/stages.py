@@ -56,8 +56,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if path := config.getoption("--count-stages"):
         sizes = Counter(map(stage_of, items))
-        path.write_text(json.dumps({each: (TARGETS[each], sizes[each]) for each in TARGETS}))
+        path.write_text(
+            json.dumps({target: (TARGETS[target], sizes[target]) for target in TARGETS})
+        )
     if wanted := config.getoption("--stage"):
-        items[:] = [each for each in items if stage_of(each) in wanted]
+        items[:] = [test for test in items if stage_of(test) in wanted]
         for item in items:
             item.user_properties.append(("stage", stage_of(item)))

@@ -61,7 +61,9 @@ class Socket:
 
     async def ask(self, **message):
         number = self.send(**message)
-        while not (found := [it for it in self.messages if it["request"] == number]):
+        while not (
+            found := [received for received in self.messages if received["request"] == number]
+        ):
             assert not self.is_closed, self.frames.close_rcvd
             await self.read()
         return found[0]["status"], found[0]["body"]
@@ -146,7 +148,9 @@ class Streamer(Poller):
                 socket.ping(wants_pong=beat % 2 == 0)
 
     async def _response(self, socket, number):
-        while not (found := [it for it in socket.messages if it["request"] == number]):
+        while not (
+            found := [message for message in socket.messages if message["request"] == number]
+        ):
             if socket.is_closed:
                 return {"status": 0}
             async with asyncio.timeout(4):
@@ -208,5 +212,7 @@ class Streamer(Poller):
         changes = {"items": state["items"]} if old["items"] != state["items"] else {}
         if old["services"] != state["services"]:
             known = old["services"]["services"]
-            changes["services"] = [it for it in state["services"]["services"] if it not in known]
+            changes["services"] = [
+                service for service in state["services"]["services"] if service not in known
+            ]
         return {"changes": changes} if changes else {}

@@ -49,7 +49,7 @@ _numbers = itertools.count(1)
 
 def calls(peer: str, seconds: Iterable[float], time_ms: int = NOW_MS, **fields: Any) -> Any:
     """Return successful outgoing calls with these durations, unless `fields` say otherwise."""
-    cells = Counter(math.floor(16 * math.log2(each)) for each in seconds)
+    cells = Counter(math.floor(16 * math.log2(second)) for second in seconds)
     fields = {"status_class": 2, **fields}
     return pb.ReportedCalls(
         time_ms=time_ms, peer=peer, cells=list(cells), counts=list(cells.values()), **fields
@@ -160,7 +160,7 @@ class Stores:
         return self._merged(query, question, (self, *others))
 
     def _merged(self, query: TelemetryQuery[Any], question: Question, every: Any) -> Any:
-        partials = [each.part(query, question) for each in every]
+        partials = [store.part(query, question) for store in every]
         if (second := follow_up(query, partials)) is not None:
             return self._merged(second, question, every)
         return merged(query, partials, [], self.now_ms)
@@ -173,8 +173,8 @@ class Stores:
     def losses(self) -> dict[tuple[str, str], int]:
         """Return the counted losses by what and why."""
         found: Counter[tuple[str, str]] = Counter()
-        for each in self.ask(CollectorsQuery()).collectors[0].losses:
-            found[each.what, each.why] += each.count
+        for loss in self.ask(CollectorsQuery()).collectors[0].losses:
+            found[loss.what, loss.why] += loss.count
         return dict(found)
 
 
@@ -273,7 +273,7 @@ def post_report(http: httpx.Client, base_url: str, body: bytes, token: str = "")
 
 def edges_in(graph: Any) -> dict[Sequence[str], int]:
     """Return the number of calls of each edge of a topology."""
-    return {(each.caller, each.callee): each.calls for each in graph.edges}
+    return {(edge.caller, edge.callee): edge.calls for edge in graph.edges}
 
 
 def now_ms() -> int:

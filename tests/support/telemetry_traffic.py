@@ -55,7 +55,7 @@ def shop(now_ms: int, minutes: int = 15, namespace: str = "default") -> Iterator
             calls=counted[service],
             spans=spans.get(service, ()),
             logs=logs.get(service, ()),
-            samples=[each for step in steps for each in _samples(step, rng, number)],
+            samples=[sample for step in steps for sample in _samples(step, rng, number)],
         )
 
 

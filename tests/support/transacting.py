@@ -38,7 +38,7 @@ async def working(
 
     worker = Worker(registry.capability("transactions"), handle)
     who = {"namespace": registry.namespace, "application": application, "process": process}
-    worker.offer(pb.Offer(resource=each, **who) for each in resources)
+    worker.offer(pb.Offer(resource=resource, **who) for resource in resources)
     task = asyncio.create_task(worker.run())
     try:
         yield orders

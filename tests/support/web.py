@@ -410,7 +410,9 @@ class FarTransactions(FarCapability):
         seen.transaction.branches.add(number=1, resource="bank", payload=b"\xff", rows=["t:1"])
         lock = pb.Lock(resource="bank", row="t:1", holder="a", holder_state=pb.UNDOING)
         listing = pb.Listing(transactions=[seen], locks=[lock], total=1)
-        return next(each for each in (seen, seen.status, listing) if isinstance(each, answer))
+        return next(
+            candidate for candidate in (seen, seen.status, listing) if isinstance(candidate, answer)
+        )
 
 
 class FarClient:

@@ -22,8 +22,8 @@ def test_a_failure_beyond_either_bound_is_caught(row: Admission) -> None:
         client, occasion, kind = cell
         assert not unadmitted(client, occasion, {kind: [row.seconds] * row.most}, EVENTS)
         rows = admissions_of(*cell)
-        too_many = [0.0] * (max(each.most for each in rows) + 1)
-        too_late = [0.0] * (row.most > 1) + [max(each.seconds for each in rows) + 1]
+        too_many = [0.0] * (max(admission.most for admission in rows) + 1)
+        too_late = [0.0] * (row.most > 1) + [max(admission.seconds for admission in rows) + 1]
         for planted in (too_many, too_late):
             assert unadmitted(client, occasion, {kind: planted}, EVENTS) == {kind: planted}
 
@@ -42,4 +42,4 @@ def test_a_failure_without_its_event_is_caught(row: Admission) -> None:
 def test_the_manual_names_the_fault(row: Admission) -> None:
     page, _, anchor = row.manual.partition("#")
     headings = re.findall("(?m)^#+ (.*)", (MANUAL / page).read_text("utf-8"))
-    assert not anchor or anchor in [each.lower().replace(" ", "-") for each in headings]
+    assert not anchor or anchor in [heading.lower().replace(" ", "-") for heading in headings]

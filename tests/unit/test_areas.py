@@ -12,15 +12,15 @@ FILES = {area: _SCRIPT["files_of"](area) for area in _SCRIPT["AREAS"]}
 
 def test_every_file_belongs_to_an_area() -> None:
     """A new file needs a known word in its path, or a new word in scripts/areas.py."""
-    everything = {each.relative_to(ROOT).as_posix() for each in ROOT.glob("tests/**/test_*.py")}
-    assert everything == {each for files in FILES.values() for each in files}
+    everything = {path.relative_to(ROOT).as_posix() for path in ROOT.glob("tests/**/test_*.py")}
+    assert everything == {file for files in FILES.values() for file in files}
 
 
 def test_an_area_has_files_of_every_tier() -> None:
-    assert {each.split("/")[1] for each in FILES["nacos"]} >= {
+    assert {path.split("/")[1] for path in FILES["nacos"]} >= {
         "unit",
         "sim",
         "integration",
         "compat",
     }
-    assert not any("rollout" in each for each in FILES["nacos"])
+    assert not any("rollout" in path for path in FILES["nacos"])

@@ -55,7 +55,7 @@ class Checkout:
         )
         assert done.returncode == code, done.stdout + done.stderr
         results = [e for e in done.stdout.splitlines() if "PASSED" in e or "FAILED" in e]
-        return {each for each in (SEATA, CONSUL) if any(each in line for line in results)}
+        return {test for test in (SEATA, CONSUL) if any(test in line for line in results)}
 
 
 @pytest.mark.stage("e2e")

@@ -51,7 +51,7 @@ Faults = Iterator[tuple[int, str]]
 
 @cache
 def sources(suffix: str) -> dict[Path, str]:
-    return {each: each.read_text("utf-8") for each in sorted(PACKAGE.rglob(f"*{suffix}"))}
+    return {path: path.read_text("utf-8") for path in sorted(PACKAGE.rglob(f"*{suffix}"))}
 
 
 def is_text(node: ast.AST) -> bool:
@@ -65,14 +65,14 @@ def strings(node: ast.AST) -> Iterator[ast.Constant]:
 def spelled(node: ast.expr, gap: str = "{}") -> str | None:
     """Return a literal's value, with `gap` for each value of an f-string."""
     if isinstance(node, ast.JoinedStr):
-        return "".join(spelled(each) or gap for each in node.values)
+        return "".join(spelled(value) or gap for value in node.values)
     return node.value if isinstance(node, ast.Constant) and isinstance(node.value, str) else None
 
 
 def placeholders(node: ast.expr) -> set[str]:
     """Return the fields of a template, or the variables of an f-string."""
     if not isinstance(node, ast.Constant):
-        called = {each.func for each in ast.walk(node) if isinstance(each, ast.Call)}
+        called = {child.func for child in ast.walk(node) if isinstance(child, ast.Call)}
         return {e.id for e in ast.walk(node) if isinstance(e, ast.Name) and e not in called}
     names = [name for _, name, _, _ in Formatter().parse(str(node.value)) if name is not None]
     return {*filter(None, names), *map(str, range(names.count("")))}
@@ -81,10 +81,10 @@ def placeholders(node: ast.expr) -> set[str]:
 def incomplete_texts(tree: ast.AST) -> Faults:
     for node in filter(is_text, ast.walk(tree)):
         assert isinstance(node, ast.Call)
-        halves = [*node.args, *(each.value for each in node.keywords)]
+        halves = [*node.args, *(keyword.value for keyword in node.keywords)]
         if len(halves) != 2 or (english := spelled(halves[0])) is None:
             continue
-        chinese = "".join(str(each.value) for each in strings(halves[1]))
+        chinese = "".join(str(string.value) for string in strings(halves[1]))
         if english not in WITHOUT_CHINESE:
             has_words = re.search("[A-Za-z]", re.sub(r"\{.*?\}", "", english))
             if (has_words and not CHINESE.search(chinese)) or bool(english) != bool(chinese):
@@ -109,19 +109,19 @@ def texts_in_other_forms(tree: ast.AST) -> Faults:
             case ast.Expr(ast.Constant() as docstring):
                 allowed.add(docstring)
             case ast.Dict(values=values) if any(map(is_text, values)):
-                for each in values:
-                    if isinstance(each, ast.Tuple) and all(map(spelled, each.elts)):
-                        yield each.lineno, "a plain pair: write Text(english, chinese)"
+                for value in values:
+                    if isinstance(value, ast.Tuple) and all(map(spelled, value.elts)):
+                        yield value.lineno, "a plain pair: write Text(english, chinese)"
             case ast.arg("language", ast.Name("int" | "bool" | "str")) | ast.arg("is_chinese"):
                 yield node.lineno, "a language that is not a Language"
             case ast.Subscript(slice=index) if re.search(
                 r"^language$|\blanguage [!=]= ", ast.unparse(index)
             ):
                 yield node.lineno, "a half chosen by an index: write text.of(language)"
-    for each in strings(tree):
+    for string in strings(tree):
         # The pages before a login show both languages at once, as "English / Chinese".
-        if each not in allowed and HAN.search(re.sub(" / [一-鿿]+", "", str(each.value))):
-            yield each.lineno, f"Chinese outside a Text: {each.value!r:.60}"
+        if string not in allowed and HAN.search(re.sub(" / [一-鿿]+", "", str(string.value))):
+            yield string.lineno, f"Chinese outside a Text: {string.value!r:.60}"
 
 
 def is_known(key: str) -> bool:
@@ -136,7 +136,7 @@ def unknown_keys(tree: ast.AST) -> Faults:
         if isinstance(node, ast.Call) and ast.unparse(node.func).rpartition(".")[2] == "say":
             for given in node.args:
                 choices = (given.body, given.orelse) if isinstance(given, ast.IfExp) else (given,)
-                for key in filter(None, (spelled(each, "*") for each in choices)):
+                for key in filter(None, (spelled(choice, "*") for choice in choices)):
                     if not is_known(key):
                         yield node.lineno, f"no table has the key {key!r}"
 
@@ -144,11 +144,11 @@ def unknown_keys(tree: ast.AST) -> Faults:
 def unknown_keys_of_template(source: str) -> Faults:
     tree = jinja2.Environment().parse(source)
     prefixes = {
-        each.target.name: each.node.value
-        for each in tree.find_all(nodes.Assign)
-        if isinstance(each.target, nodes.Name)
-        and isinstance(each.node, nodes.Const)
-        and str(each.node.value).endswith("_")
+        assignment.target.name: assignment.node.value
+        for assignment in tree.find_all(nodes.Assign)
+        if isinstance(assignment.target, nodes.Name)
+        and isinstance(assignment.node, nodes.Const)
+        and str(assignment.node.value).endswith("_")
     }
 
     def keys(node: nodes.Node | None) -> list[str]:
@@ -158,7 +158,7 @@ def unknown_keys_of_template(source: str) -> Faults:
             case nodes.CondExpr():
                 return keys(node.expr1) + keys(node.expr2)
             case nodes.Concat():
-                return ["".join(each) for each in product(*map(keys, node.nodes))]
+                return ["".join(parts) for parts in product(*map(keys, node.nodes))]
             case nodes.Name():
                 return [prefixes.get(node.name, "*")]
             case _:
@@ -243,7 +243,7 @@ def test_each_sentence_of_a_catalog_is_translated_by_its_own_member() -> None:
 def test_each_sentence_of_a_catalog_is_written_through_its_member() -> None:
     """A member that nothing uses means that its sentence is worded elsewhere, without Chinese."""
     everything = "".join(sources(".py").values())
-    unused = {str(each) for each in catalog_members() if str(each) not in everything}
+    unused = {str(member) for member in catalog_members() if str(member) not in everything}
     # These two only put a rule's id before a sentence that is written from the same `Text`.
     assert unused == {"AlarmSentence.CANNOT_TURN_ON", "AlarmSentence.CANNOT_TURN_OFF"}
 

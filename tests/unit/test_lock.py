@@ -53,7 +53,9 @@ def test_the_lock_has_what_pyproject_asks_for() -> None:
     for file, wanted in {
         "pip.txt": project["dependency-groups"]["pip"],
         "build.txt": project["build-system"]["requires"],
-        "server.txt": [each for each in server if not each.startswith("ss-govern[")],
+        "server.txt": [
+            requirement for requirement in server if not requirement.startswith("ss-govern[")
+        ],
         "oldest.txt": project["dependency-groups"]["oldest"],
         "dev.txt": [*server[:1], *project["dependency-groups"]["dev"]],
     }.items():
@@ -108,4 +110,4 @@ def test_vendored_files_are_those_of_their_projects() -> None:
     for path, expected in listed.items():
         assert hashlib.sha256((ROOT / path).read_bytes()).hexdigest() == expected, path
     foreign = [*ROOT.glob("src/**/*.min.*"), *ROOT.glob("src/**/*.pb.gz")]
-    assert set(listed) == {str(each.relative_to(ROOT)) for each in foreign}
+    assert set(listed) == {str(file.relative_to(ROOT)) for file in foreign}

@@ -11,7 +11,7 @@ from support.maturity import DOCS, LINK, maturity_tables
 def test_each_stable_row_names_tests_that_exist() -> None:
     """A test cannot be renamed or deleted while a row names it as evidence."""
     lines = (DOCS / "contributing/evidence.md").read_text("utf-8").splitlines()
-    rows = [each.split("|")[1:-1] for each in lines if each.startswith("|")][2:]
+    rows = [line.split("|")[1:-1] for line in lines if line.startswith("|")][2:]
     assert rows
     for (stable, _), (feature, _, tests) in zip(maturity_tables("en").stable, rows, strict=True):
         assert LINK.sub(r"\1", stable) == LINK.sub(r"\1", feature)

@@ -68,7 +68,7 @@ def test_pages_are_rewritten_added_and_deleted(references: ModuleType, tmp_path:
     references.apply(references.changes(tmp_path, generated))
 
     assert top.read_text() == f"# Commands\n\nIntroduction.\n\n{references.MARK}\n\nList\n"
-    assert [each.name for each in folder.iterdir()] == ["new.md"]
+    assert [path.name for path in folder.iterdir()] == ["new.md"]
     assert not references.changes(tmp_path, generated)
 
 

@@ -15,7 +15,7 @@ from ssgovern.version import __version__
 
 ROOT = Path(__file__).parents[2]
 RELEASE = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text("utf-8"))
-PARTS = [each["part"] for each in RELEASE["jobs"]["publish"]["strategy"]["matrix"]["include"]]
+PARTS = [job["part"] for job in RELEASE["jobs"]["publish"]["strategy"]["matrix"]["include"]]
 
 
 class Runner:
@@ -102,6 +102,6 @@ def test_the_nightly_job_accepts_a_jar_or_an_archive(runner: Runner, tmp_path: P
 
     paths = dict(line.split("=") for line in runner.read("variables").splitlines())
     assert [*paths] == ["NACOS_JAR", "NACOS3_JAR"]
-    assert {Path(each).read_bytes() for each in paths.values()} == {jar.read_bytes()}
+    assert {Path(path).read_bytes() for path in paths.values()} == {jar.read_bytes()}
     for wrong in (tmp_path / "missing.jar", ROOT / "LICENSE"):
         assert runner.run(".ci/fetch-nacos", NACOS_JAR_URL=wrong.as_uri()).returncode != 0

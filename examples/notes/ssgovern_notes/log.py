@@ -51,7 +51,9 @@ class Notes(Part):
 
     def freeze(self) -> FrozenNotes:
         return FrozenNotes(
-            tuple((each.key, each.revision, each.documents[NOTE]) for each in self.topics.values())
+            tuple(
+                (topic.key, topic.revision, topic.documents[NOTE]) for topic in self.topics.values()
+            )
         )
 
     def restore(self, piece: bytes) -> None:

@@ -28,7 +28,7 @@ rules:
 def _alerts() -> set[str]:
     status, body = get(_ALERTMANAGER, "api/v2/alerts")
     assert status == 200, body
-    return {"{service} {alertname}".format(**each["labels"]) for each in json.loads(body)}
+    return {"{service} {alertname}".format(**alert["labels"]) for alert in json.loads(body)}
 
 
 class Alarms(Part):
@@ -54,7 +54,7 @@ class Alarms(Part):
         site.keep_checking(self._check_lasting_alarm)
 
     def _health(self) -> list[bool]:
-        return [each.available for each in self.site.registry.get("printer")]
+        return [instance.available for instance in self.site.registry.get("printer")]
 
     def _check_lasting_alarm(self) -> None:
         """A fault of the cluster neither resolves it, nor raises an alarm for a running service."""

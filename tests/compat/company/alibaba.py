@@ -39,7 +39,7 @@ class Alibaba(Part):
     _changes = _searches = 0
 
     def start(self) -> None:
-        site, (first, *others) = self.site, (f"{each}:8848" for each in NODES)
+        site, (first, *others) = self.site, (f"{node}:8848" for node in NODES)
         self._publish()
         login = {"spas_accessKey": site.grant("alibaba", _NEEDS), "spas_secretKey": "unused"}
         for version, port in _PORTS.items():
@@ -97,8 +97,8 @@ class Alibaba(Part):
 
     def _counted_searches(self) -> int:
         counts = self.site.query("telemetry/rules", service="alibaba", since="2h")["counts"]
-        points = (each["points"] for each in counts if each["resource"] == "/search")
-        return sum(point[1] for each in points for point in each)
+        points = (count["points"] for count in counts if count["resource"] == "/search")
+        return sum(point[1] for series in points for point in series)
 
     def check_repaired(self) -> None:
         """Sentinel's figures have each call once, also those that were made during the fault."""

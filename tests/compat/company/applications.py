@@ -39,7 +39,7 @@ def start_spring(site: CompanySite, name: str, port: int) -> None:
         f"--server.port={port}",
         f"--spring.application.name={name}",
         "--spring.config.import=ssgovern:shop.properties",
-        f"--ssgovern.server={','.join(f'{each}:7421' for each in NODES)}",
+        f"--ssgovern.server={','.join(f'{node}:7421' for node in NODES)}",
     )
     java = f"{JAVA} -Duser.home=. -cp '{BUILT}/front/classes:{BUILT}/front/lib/*' com.shop.Shop"
     site.start(name, f"{java} {shlex.join(settings)}", site.grant(name, _NEEDS))

@@ -38,8 +38,10 @@ def _prices() -> int:
 
 def _accepting_workers(home: Path) -> int:
     master = int((home / "nginx.pid").read_text())
-    processes = (each.info for each in psutil.process_iter(["ppid", "cmdline"], ad_value=()))
-    titles = [" ".join(each["cmdline"]).strip() for each in processes if each["ppid"] == master]
+    processes = (process.info for process in psutil.process_iter(["ppid", "cmdline"], ad_value=()))
+    titles = [
+        " ".join(process["cmdline"]).strip() for process in processes if process["ppid"] == master
+    ]
     return sum("shutting down" not in title for title in titles)
 
 
@@ -76,7 +78,7 @@ class Configuration(Part):
     def _check_titles(self) -> None:
         for port in _READERS:
             oldest, answer = self._delivered, get(port, "title")
-            allowed = [(200, f"title-{each}") for each in range(oldest, self._approved + 1)]
+            allowed = [(200, f"title-{index}") for index in range(oldest, self._approved + 1)]
             assert answer in allowed, (port, answer, allowed)
 
     def prepare(self) -> None:

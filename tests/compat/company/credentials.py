@@ -60,7 +60,7 @@ class Credentials(Part):
         self._check_keys(self._lasting_key, self._revoked[-1])
 
     def _check_keys(self, valid: str, revoked: str) -> None:
-        statuses = [status_of(GATEWAY, "keyed", x_api_key=each) for each in (valid, revoked)]
+        statuses = [status_of(GATEWAY, "keyed", x_api_key=key) for key in (valid, revoked)]
         assert statuses == [200, 401], statuses
 
     def change(self) -> None:
@@ -71,5 +71,5 @@ class Credentials(Part):
         self._revoked.append(old)
 
     def check_repaired(self) -> None:
-        for each in self._revoked:
-            self._check_keys(self._key, each)
+        for revoked in self._revoked:
+            self._check_keys(self._key, revoked)

@@ -39,7 +39,7 @@ class HttpApi(Part):
     """A script keeps a lease, and each of its conditional writes makes exactly one version."""
 
     def start(self) -> None:
-        site, nodes = self.site, " ".join(f"server {each}:7421;" for each in NODES)
+        site, nodes = self.site, " ".join(f"server {node}:7421;" for node in NODES)
         site.start("balancer", site.nginx("balancer", _SERVERS % (nodes, _PROXY, site.ca)))
         rights = "--grant 'default default/script.txt config-read,config-publish'"
         self._token, self._version = site.grant("script", rights), 1
@@ -103,7 +103,9 @@ class HttpApi(Part):
         expect(self._renew, 200)
 
     def check_repaired(self) -> None:
-        expect(lambda: [each.available for each in self.site.registry.get("script")], [True])
+        expect(
+            lambda: [instance.available for instance in self.site.registry.get("script")], [True]
+        )
 
     def finish(self) -> None:
         """Prometheus has never lost its target, and scrapes the collector's figures again."""

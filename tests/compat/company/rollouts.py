@@ -75,9 +75,9 @@ class Rollouts(Part):
         self._pipelines = [_Pipeline(self.site, service) for service in _FIRST_PORTS]
 
     def prepare(self) -> None:
-        for each in self._pipelines:
-            each.keep_going()
+        for pipeline in self._pipelines:
+            pipeline.keep_going()
 
     def finish(self) -> None:
-        for each in self._pipelines:
-            eventually(each.check_result, 2 * WAIT_S_MAX)
+        for pipeline in self._pipelines:
+            eventually(pipeline.check_result, 2 * WAIT_S_MAX)

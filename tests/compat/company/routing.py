@@ -109,11 +109,11 @@ class Routing(Part):
 
     def _unlisted_callers(self) -> list[str]:
         listed = self.site.query("namespaces/default/services/default/orders/subscribers")
-        names = " ".join(each["client_name"] for each in listed["subscribers"])
+        names = " ".join(subscriber["client_name"] for subscriber in listed["subscribers"])
         return [name for name in CALLERS if name not in names]
 
     def _check_changes(self) -> None:
         changes = self.site.query("system-changes", since=str(self._changed_s))["changes"]
-        kinds = {(each["kind"], each["service"]) for each in changes}
+        kinds = {(change["kind"], change["service"]) for change in changes}
         assert ("rule", "orders") in kinds, kinds
         assert kinds.isdisjoint(("crash", name) for name in PORTS), changes

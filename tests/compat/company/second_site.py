@@ -61,7 +61,7 @@ class SecondSite(Part):
 
     def _check_copy_stays(self) -> None:
         """No fault of the west removes its instance from the east."""
-        ports = {each.port for each in self._registries["east"].get("search")}
+        ports = {instance.port for instance in self._registries["east"].get("search")}
         assert ports == {*_PORTS.values()}, ports
 
     def _serve_from(self, name: str) -> None:
@@ -72,8 +72,8 @@ class SecondSite(Part):
         expect(_answers, {(200, name)})
 
     def _checksums(self) -> list[str]:
-        items = (each.configuration.items("search-") for each in self._registries.values())
-        return [item.version.checksum for each in items for item in each]
+        items = (registry.configuration.items("search-") for registry in self._registries.values())
+        return [item.version.checksum for listed in items for item in listed]
 
     def change(self) -> None:
         self._changes += 1

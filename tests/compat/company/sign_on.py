@@ -113,5 +113,5 @@ class SignOn(Part):
     def check_repaired(self) -> None:
         """Only the present developer has a role."""
         users = json.loads(self.site.run("access users list --json"))
-        roles = {each["name"]: each["roles"] for each in users if each["sso"] and each["roles"]}
+        roles = {user["name"]: user["roles"] for user in users if user["sso"] and user["roles"]}
         assert roles == {self._developer: ["reader"]}, users

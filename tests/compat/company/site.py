@@ -223,7 +223,7 @@ class CompanySite:
         return self.run(f"access grant {service} {options}").strip()
 
     def token_with(self, role: str, *grants: str) -> str:
-        self.run(f"access roles set {role} " + shlex.join(f"--grant={each}" for each in grants))
+        self.run(f"access roles set {role} " + shlex.join(f"--grant={grant}" for grant in grants))
         return self.run(f"access tokens create --role {role}").strip()
 
     def register(self, service: str, port: int, **fields: Any) -> None:

@@ -62,28 +62,28 @@ class Telemetry(Part):
         # By default, the gateway's failed calls during the start could outnumber these.
         own = {"service": service, "side": "callee"}
         groups = self.site.query("telemetry/breakdown", since="2h", **own)["groups"]
-        return sum(each["errors"] for each in groups if "/fail/" in each["name"])
+        return sum(group["errors"] for group in groups if "/fail/" in group["name"])
 
     def _lacks(self, service: str, mark: str) -> str:
         """Return `logs` or `spans` if a request lacks its record. Nothing may be there twice."""
         query = partial(self.site.query, since="2h")
         lines = query("telemetry/logs", service=service, text="declined", limit="1000")["logs"]
-        traces = {each["body"].split()[-1]: each["trace_id"] for each in lines}
+        traces = {line["body"].split()[-1]: line["trace_id"] for line in lines}
         assert len(traces) == len(lines), lines
         if mark not in traces:
             return "logs"
         failed = query("telemetry/traces", service=service, failed="true", limit="1000")["traces"]
-        if traces[mark] not in {each["trace_id"] for each in failed}:
+        if traces[mark] not in {trace["trace_id"] for trace in failed}:
             return "spans"
         spans = query(f"telemetry/traces/{traces[mark]}")["spans"]
-        assert [(each["service"], each["failed"]) for each in spans] == [(service, True)], spans
+        assert [(span["service"], span["failed"]) for span in spans] == [(service, True)], spans
         return ""
 
     def _dropped(self, service: str) -> Counter[str]:
         """Return how many spans and lines the collector says that it had no room for."""
         [state] = self.site.query("telemetry/status")["collectors"]
         own = (e for e in state["losses"] if (e["service"], e["why"]) == (service, "storage"))
-        return sum((Counter({each["what"]: each["count"]}) for each in own), Counter())
+        return sum((Counter({loss["what"]: loss["count"]}) for loss in own), Counter())
 
     def _check_ours(self, service: str, sent_s: dict[str, float], repaired_s: float) -> None:
         """The disk is nearly full for a moment, both when it fills up and when it is emptied."""
@@ -93,18 +93,21 @@ class Telemetry(Part):
                 lost_s[kind].append(at_s)
         assert not unadmitted("reporters", self.site.fault, lost_s, {"repair": [repaired_s]})
         dropped = self._dropped(service) if lost_s else Counter()
-        assert all(len(each) <= dropped[kind] for kind, each in lost_s.items()), (lost_s, dropped)
+        assert all(len(times_s) <= dropped[kind] for kind, times_s in lost_s.items()), (
+            lost_s,
+            dropped,
+        )
 
     def _check_agents(self, marks: dict[str, list[str]], before: dict[str, int]) -> None:
         for service in _AGENTS:
             marks[service].append(self._fail(service))
         for service in _AGENTS:
-            assert not all(self._lacks(service, each) for each in marks[service]), service
+            assert not all(self._lacks(service, mark) for mark in marks[service]), service
             assert before[service] < self._counted(service) <= len(self._sent[service]), service
 
     def _metric(self) -> float:
         found = self.site.query("telemetry/app-metrics", name="cards.declined", since="2h")
-        return round(sum(each["lines"][0]["total"]["count"] for each in found["metrics"]), 3)
+        return round(sum(metric["lines"][0]["total"]["count"] for metric in found["metrics"]), 3)
 
     def check_repaired(self) -> None:
         repaired_s = time.monotonic()

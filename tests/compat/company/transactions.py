@@ -66,7 +66,7 @@ class Transactions(Part):
         self._until_each("committed")
 
     def _told(self, kind: str) -> list[tuple[str, str]]:
-        return [each.partition(" ")[::2] for each in self._programs[kind].printed(kind)]
+        return [line.partition(" ")[::2] for line in self._programs[kind].printed(kind)]
 
     def _until_each(self, outcome: str) -> None:
         seen = {kind: len(self._told(kind)) for kind in _KINDS}
@@ -109,7 +109,7 @@ class Transactions(Part):
 
     def _check_books(self) -> None:
         # An XA branch that its database does not know waits for an operator, and its caller threw.
-        left = {each["id"]: each["state"] for each in self._unfinished()}
+        left = {transaction["id"]: transaction["state"] for transaction in self._unfinished()}
         for xid, state in left.items():
             assert (state, ("unknown", xid) in self._told("xa")) == ("committing", True), xid
         assert self._server.run("select gid from pg_prepared_xacts") == []

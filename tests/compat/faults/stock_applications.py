@@ -117,7 +117,7 @@ ALL = (
 def chosen() -> list[Application]:
     """Return the applications that the variable STOCK names, or else all."""
     names = os.environ.get("STOCK", "").replace(",", " ").split()
-    return [each for each in ALL if each.name in names or not names]
+    return [application for application in ALL if application.name in names or not names]
 
 
 def settings(name: str) -> str:

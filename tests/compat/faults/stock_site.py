@@ -187,15 +187,17 @@ class StockSite:
     def _grant_access(self) -> None:
         self.secrets["first admin"] = self.run("access tokens create --role admin").strip()
         grants = documented_grants("guides/gateway/operating", "gateway")
-        self.run("access roles set gateway " + shlex.join(f"--grant={each}" for each in grants))
+        self.run("access roles set gateway " + shlex.join(f"--grant={grant}" for grant in grants))
         self.secrets["gateway"] = self.run("access tokens create --role gateway").strip()
-        for each in self._applications:
+        for application in self._applications:
             made = json.loads(
-                self.run(f"access grant {each.service} --json {shlex.join(each.needs())}")
+                self.run(
+                    f"access grant {application.service} --json {shlex.join(application.needs())}"
+                )
             )
-            self.secrets[each.name] = made["token"]
-            if each.name == _WITH_PASSWORD:
-                password = self.secrets[each.name] = secrets.token_hex(12)
+            self.secrets[application.name] = made["token"]
+            if application.name == _WITH_PASSWORD:
+                password = self.secrets[application.name] = secrets.token_hex(12)
                 self.run(f"access users add shop --role {made['role']} --password-stdin", password)
 
     def _serve(self, server: ThreadingHTTPServer) -> None:
@@ -238,7 +240,9 @@ class StockSite:
             records = resolver.resolve("catalog.ssg", "SRV")
         except dns.exception.DNSException as error:
             return 0, repr(error)
-        return 200, json.dumps([f"{self.hosts.address(OPERATOR)}:{each.port}" for each in records])
+        return 200, json.dumps(
+            [f"{self.hosts.address(OPERATOR)}:{record.port}" for record in records]
+        )
 
     def _follow(self, application: Application) -> None:
         """Keep requesting the pages of whichever process of the application was adopted last."""
@@ -257,7 +261,7 @@ class StockSite:
             with suppress(TimeoutError):
                 service.next_change(0.5)
             listed = service.instances
-            if not any(each.available for each in listed):
+            if not any(instance.available for instance in listed):
                 is_down = application.name == "eureka" and Status.DOWN in {e.status for e in listed}
                 kind = "reported_down" if is_down else "unlisted"
                 self.watches[application.name].failures_s[kind].append(time.monotonic())
@@ -310,7 +314,7 @@ class StockSite:
         self._balanced[machine] = program.log
 
     def _note_switches(self) -> None:
-        count = sum(each.read_text().count(" is DOWN") for each in [*self._balanced.values()])
+        count = sum(path.read_text().count(" is DOWN") for path in [*self._balanced.values()])
         self.switches_s += [time.monotonic()] * (count - len(self.switches_s))
 
     def start(self, application: Application) -> Process:
@@ -336,7 +340,7 @@ class StockSite:
             assert program.is_running, f"it has exited: see {program.log}"
             time.sleep(0.5)
             instances = self.registry.get(application.service, group=application.group)
-            return any(each.host == host and each.available for each in instances)
+            return any(instance.host == host and instance.available for instance in instances)
 
         wait_until(is_listed, lambda: f"not listed: see {program.log}", 2 * WAIT_S_MAX)
         return process
@@ -351,10 +355,10 @@ class StockSite:
         """Return the group and the id of the process's instances for HTTP and for Dubbo."""
         application = process.application
         return [
-            (group, each.id)
+            (group, instance.id)
             for group in sorted({application.group, "default"})
-            for each in self.registry.get(application.service, group=group)
-            if each.host == process.host
+            for instance in self.registry.get(application.service, group=group)
+            if instance.host == process.host
         ]
 
     def stop(self, processes: list[Process]) -> None:
@@ -363,7 +367,7 @@ class StockSite:
             process.program.send(signal.SIGTERM)
 
         def running() -> list[str]:
-            return [each.application.name for each in processes if each.program.is_running]
+            return [member.application.name for member in processes if member.program.is_running]
 
         wait_until(lambda: not running(), running, WAIT_S_MAX)
 

@@ -109,7 +109,9 @@ class Watch:
         return {subject: self.errors.get(subject, "") for subject in shown if not shown[subject]}
 
     def cell(self) -> Cell:
-        failed = Counter({kind: len(each) for kind, each in self.failures_s.copy().items()})
+        failed = Counter(
+            {kind: len(failure_s) for kind, failure_s in self.failures_s.copy().items()}
+        )
         return Cell(
             delay_s=round(self.delay_s),
             calls=failed["calls"],

@@ -53,7 +53,7 @@ EXAMPLES = (
     Example("go", "nacos-sdk-go", "nacos", 8042),
     Example("go", "consul/api", "consul", 8043),
 )
-PRESENT = [each for each in EXAMPLES if stamp_of(each.folder).exists()]
+PRESENT = [example for example in EXAMPLES if stamp_of(example.folder).exists()]
 HAS_JAVA = stamp_of("java").exists()
 HAS_DIG = shutil.which("dig") is not None
 
@@ -77,7 +77,7 @@ class Program:
     def printed(self, subject: str) -> list[str]:
         """Return the rest of each complete line that starts with `subject:`."""
         lines = self.log.read_text("utf-8", "replace").split("\n")[:-1]
-        return [each.partition(":")[2].strip() for each in lines if each.startswith(f"{subject}:")]
+        return [line.partition(":")[2].strip() for line in lines if line.startswith(f"{subject}:")]
 
     def last(self, subject: str) -> str:
         assert self.is_running, f"it exited with {self._process.returncode}: see {self.log}"
@@ -146,7 +146,9 @@ class Terminals:
 
     def start(self, folder: str, section: str, block: int = 0, **variables: str) -> Program:
         """Start a shell block of a page."""
-        name = "".join(each if each.isalnum() else "-" for each in f"{folder} {section}")
+        name = "".join(
+            character if character.isalnum() else "-" for character in f"{folder} {section}"
+        )
         log = self.logs / f"{len(self._started):02}-{name.strip('-')}.log"
         command = commands(folder)[section][block]
         self._started.append(Program(command, self._cwd(folder), self._env | variables, log))

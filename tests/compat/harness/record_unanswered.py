@@ -60,7 +60,7 @@ _SENDERS = {
     ),
     "java-dubbo": (
         f"{_JAVA} unanswered.Dubbo $PORT $OTHER_PORT",
-        {name: each for name, each in _CALLS.items() if not each[1]},
+        {name: call for name, call in _CALLS.items() if not call[1]},
     ),
     "go": (f"(cd '{TOOLS}/go' && go build -o $HOME/go '{_PROGRAMS}/main.go') && ./go $PORT", _ALL),
     "node": (f"node '{_PROGRAMS}/node.js' $PORT opentelemetry", _ALL),
@@ -103,9 +103,9 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 def _on_segments(segments: Iterator[bytes], _context: object) -> bytes:
-    for each in map(SwSegment.FromString, segments):
-        start_ms = min(span.start_ms for span in each.spans)
-        _received.append((start_ms / 1000, {"segment": MessageToDict(each)}))
+    for segment in map(SwSegment.FromString, segments):
+        start_ms = min(span.start_ms for span in segment.spans)
+        _received.append((start_ms / 1000, {"segment": MessageToDict(segment)}))
     return b""
 
 
@@ -121,9 +121,9 @@ def _request(port: int, path: str, leaving: str) -> None:
 def _shortened(value: Any) -> Any:
     """Cut stack traces, which are long and name the machine's paths."""
     if isinstance(value, dict):
-        return {key: _shortened(each) for key, each in value.items()}
+        return {key: _shortened(element) for key, element in value.items()}
     if isinstance(value, list):
-        return [_shortened(each) for each in value]
+        return [_shortened(element) for element in value]
     return value.partition("\n")[0][:_TEXT_CHARS_MAX] if isinstance(value, str) else value
 
 
@@ -159,12 +159,12 @@ def _record(name: str, place: Path, http_port: int, skywalking_port: int) -> Non
     finally:
         program.kill()
     lines = [
-        json.dumps({"situation": situation, **_shortened(each)})
+        json.dumps({"situation": situation, **_shortened(message)})
         for situation, (since_s, until_s) in periods.items()
-        for at_s, each in _received
+        for at_s, message in _received
         if since_s <= at_s < until_s
     ]
-    (RECORDINGS / f"{name}.jsonl").write_text("".join(f"{each}\n" for each in lines))
+    (RECORDINGS / f"{name}.jsonl").write_text("".join(f"{line}\n" for line in lines))
     print(f"{name}: {len(lines)} spans or segments")
 
 

@@ -65,7 +65,7 @@ class RecordingBalancer(ThreadingTCPServer):
 
     def of(self, route: str) -> list[Exchange]:
         """Return the exchanges whose path ends with `route`."""
-        return [each for each in [*self.exchanges] if each.route == route]
+        return [exchange for exchange in [*self.exchanges] if exchange.route == route]
 
 
 class _Forwarder(StreamRequestHandler):
@@ -153,6 +153,6 @@ def recording(*targets: int, passes_upgrade: bool = True) -> Iterator[RecordingB
             balancer.shutdown()
             thread.join()
             for pair in [*balancer.connections.values()]:
-                for each in pair:
+                for sock in pair:
                     with suppress(OSError):
-                        each.shutdown(socket.SHUT_RDWR)
+                        sock.shutdown(socket.SHUT_RDWR)

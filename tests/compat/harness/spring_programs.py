@@ -79,7 +79,7 @@ def agent_settings(collector_port: int) -> dict[str, str]:
         "JAVA_TOOL_OPTIONS": f"-javaagent:{TOOLS}/java/opentelemetry-javaagent.jar",
         "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{collector_port}",
         "OTEL_JAVA_ENABLED_RESOURCE_PROVIDERS": ",".join(
-            f"io.opentelemetry.sdk.autoconfigure.{each}" for each in providers
+            f"io.opentelemetry.sdk.autoconfigure.{provider}" for provider in providers
         ),
     }
 
@@ -100,7 +100,7 @@ class Program:
         mark = "Registrar", ": registered "
 
         def is_over() -> bool:
-            return all(each in self.said() for each in mark) or self.process.poll() is not None
+            return all(text in self.said() for text in mark) or self.process.poll() is not None
 
         wait_until(is_over, self.said, seconds=START_S)
         assert self.process.poll() is None, self.said()
@@ -145,7 +145,7 @@ class SpringSite:
         given = {"server.port": port, "server.address": "127.0.0.1"}
         given |= {"ssgovern.server": f"127.0.0.1:{self.http_port}"}
         given |= {"ssgovern.token": self.token} if self.token else {}
-        given |= dict(each.split("=", 1) for each in settings)
+        given |= dict(setting.split("=", 1) for setting in settings)
         options = *_JVM, f"-Duser.home={self.site.path}"
         arguments = (f"--{name}={value}" for name, value in given.items())
         # The test suite turns reporting off, but users do not.
@@ -161,14 +161,16 @@ class SpringSite:
             unwanted.append("logback|log4j-to-slf4j|jul-to-slf4j")
         without = re.compile("|".join([_WITHOUT[main], _NEVER, *unwanted]))
         libraries = target / ("with-databases" if main.endswith("Origins") else "dependency")
-        jars = [each for each in libraries.iterdir() if not without.search(each.name)]
+        jars = [file for file in libraries.iterdir() if not without.search(file.name)]
         path = ":".join(map(str, [target / "classes", *sorted(jars)]))
         name = f"spring.application.name={main.lower()}"
         quiet = "spring.cloud.inetutils.ignored-interfaces=.*"
         if main == "Clients" and release != "boot2":
             settings = ("spring.main.sources=probe.Rest", *settings)
         java = str(JAVA_8) if release == "boot2" and JAVA_8.exists() else "java"
-        service = dict(each.split("=", 1) for each in (name, *settings))["spring.application.name"]
+        service = dict(setting.split("=", 1) for setting in (name, *settings))[
+            "spring.application.name"
+        ]
         env = agent_settings(traced_to) | {"OTEL_SERVICE_NAME": service} if traced_to else {}
         command: list[object] = [
             "-cp",
@@ -196,8 +198,8 @@ class SpringSite:
         try:
             yield
         finally:
-            for each in self.programs[before:]:
-                print(each.stop()[-3000:])
+            for program in self.programs[before:]:
+                print(program.stop()[-3000:])
 
 
 @contextmanager
@@ -208,6 +210,6 @@ def spring_site(*arguments: str) -> Iterator[SpringSite]:
             spring.restart_node(*arguments)
             yield spring
         finally:
-            for each in spring.programs:
-                each.process.kill()
-                each.process.wait()
+            for program in spring.programs:
+                program.process.kill()
+                program.process.wait()

@@ -53,7 +53,7 @@ def quoted(page: str, words: str) -> str:
 
 
 def _line(page: str, words: str) -> str:
-    (line,) = (each for each in quoted(page, words).splitlines() if words in each)
+    (line,) = (row for row in quoted(page, words).splitlines() if words in row)
     return line.removeprefix("$ ")
 
 
@@ -94,7 +94,7 @@ def _ours() -> Iterator[Recipe]:
 
 
 def _nacos() -> Iterator[Recipe]:
-    options = "\n".join(quoted(_NACOS, each) for each in ("spas_accessKey", "rpc.tls.enable"))
+    options = "\n".join(quoted(_NACOS, word) for word in ("spas_accessKey", "rpc.tls.enable"))
     store = quoted(_TLS, "keytool")
     for release in NACOS:
         if release >= "2":
@@ -149,7 +149,7 @@ def _spring() -> Iterator[Recipe]:
     blocks["starter-bundle"] += "\n" + quoted(page, "spring.ssl.bundle")
     for release in ("boot3", "boot4"):
         for name, block in blocks.items():
-            lines = [f"{key}.enabled=false" for each, key in switches.items() if each != name]
+            lines = [f"{key}.enabled=false" for other, key in switches.items() if other != name]
             lines += ["spring.application.name=orders", "spring.main.web-application-type=none"]
             written = "cat > application.properties <<'END'\n" + "\n".join((*lines, block, "END\n"))
             commands, libraries = store, f"{release}/*"

@@ -57,7 +57,7 @@ def main() -> None:
         _maven(install_release(version) / "examples/spring", "package")
     starter = re.findall("<version>(.+)</version>", (ROOT / "java/pom.xml").read_text())[0]
     for name, properties in RELEASES.items():
-        versions = [f"-D{each}" for each in (*properties.split(), f"starter={starter}")]
+        versions = [f"-D{part}" for part in (*properties.split(), f"starter={starter}")]
         folder = _copy(ROOT / "tests/compat/spring", name)
         _maven(folder, *versions, "dependency:copy-dependencies")
         # Only the probe Origins runs with JPA and MyBatis, so it has its own folder of libraries.

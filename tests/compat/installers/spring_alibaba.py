@@ -27,7 +27,7 @@ def main() -> None:
     maven = "mvn", "-q", "-B", f"-Dstarter={starter}", "compile", "dependency:copy-dependencies"
     subprocess.run(maven, cwd=shutil.copytree(SOURCES / "broker", BUILT / "broker"), check=True)
     for name, rocketmq in ROCKETMQ.items():
-        versions = [f"-D{each}" for each in (*RELEASES[name].split(), f"rocketmq={rocketmq}")]
+        versions = [f"-D{part}" for part in (*RELEASES[name].split(), f"rocketmq={rocketmq}")]
         subprocess.run([*maven, *versions], cwd=shutil.copytree(SOURCES, BUILT / name), check=True)
 
 

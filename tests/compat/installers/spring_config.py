@@ -25,7 +25,7 @@ _COMPILE = (
 )
 _BUILDS = {
     "server": (_PROBES / "server", _COMPILE.format(RELEASES["boot4"])),
-    **{name: (_PROBES / "client", _COMPILE.format(each)) for name, each in RELEASES.items()},
+    **{name: (_PROBES / "client", _COMPILE.format(release)) for name, release in RELEASES.items()},
     "alibaba": (_PROBES / "alibaba", f"cp '{_ORDERS}' . && {_COMPILE.format(RELEASES['boot4'])}"),
     "example": (ROOT / "examples/spring-access", "mvn -q -B package"),
 }

@@ -31,9 +31,10 @@ class Version(NamedTuple):
 
 
 VERSIONS = [
-    Version(**each) for each in tomllib.loads((SOURCES / "versions.toml").read_text())["versions"]
+    Version(**version)
+    for version in tomllib.loads((SOURCES / "versions.toml").read_text())["versions"]
 ]
-OF_THE_FIELD = [each for each in VERSIONS if each.mybatis]
+OF_THE_FIELD = [version for version in VERSIONS if version.mybatis]
 
 
 def _adapted(text: str, version: Version) -> str:
@@ -50,8 +51,8 @@ def build(version: Version, *folders: str) -> None:
     shutil.rmtree(target, ignore_errors=True)
     for folder in folders:
         shutil.copytree(SOURCES / folder, target / "classes", dirs_exist_ok=True)
-    for each in target.rglob("*.*"):
-        each.write_text(_adapted(each.read_text(), version))
+    for path in target.rglob("*.*"):
+        path.write_text(_adapted(path.read_text(), version))
     shutil.copy(SOURCES / "pom.xml", target)
     # Boot 4 has dropped Undertow.
     has_undertow = "habits" in folders and not version.is_of(4)
@@ -85,7 +86,7 @@ def main() -> None:
     shutil.rmtree(BUILT, ignore_errors=True)
     (BUILT / "starter").mkdir(parents=True)
     jars = (ROOT / "java/target").glob("ss-govern-spring-boot-starter-*.jar")
-    shutil.copy(max(jars, key=lambda each: each.stat().st_mtime), BUILT / "starter")
+    shutil.copy(max(jars, key=lambda jar: jar.stat().st_mtime), BUILT / "starter")
     for version in VERSIONS:
         build(version, "shop")
     for version in OF_THE_FIELD:

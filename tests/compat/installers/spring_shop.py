@@ -33,7 +33,7 @@ def main() -> None:
     maven = "mvn", "-q", "-B", f"-Dstarter={starter}", "compile", "dependency:copy-dependencies"
     _run(*maven, folder=shutil.copytree(SOURCES / "broker", BUILT / "broker"))
     for name, properties in RELEASES.items():
-        versions = (f"-D{each}" for each in properties.split())
+        versions = (f"-D{part}" for part in properties.split())
         _run(*maven, *versions, folder=shutil.copytree(SOURCES, BUILT / name))
     pip = sys.executable, "-m", "pip", "install", "-q"
     _run(*pip, "--target", BUILT / "python", "kafka-python==3.0.13")

@@ -64,7 +64,9 @@ class BalancedCompany:
         self._programs = company.programs
         balancer = ServerProcess((), Place(Path(), [], []), {"nacos": port})
         self.fleet = Fleet(Installation(Path(), [balancer]))
-        self.fleet.tickets = {each.number: tokens[each.service.team] for each in self._programs}
+        self.fleet.tickets = {
+            program.number: tokens[program.service.team] for program in self._programs
+        }
         self.fleet.unserved.add(self)
 
     async def run(self) -> None:
@@ -107,7 +109,7 @@ class ListWatch:
                 tasks.create_task(self._follow(services))
 
     async def _follow(self, services: list[Service]) -> None:
-        by_name = {(each.group.encode(), each.name.encode()): each for each in services}
+        by_name = {(service.group.encode(), service.name.encode()): service for service in services}
 
         def on_push(type_: bytes, message: bytes) -> None:
             if type_ == b"NotifySubscriber":
@@ -126,9 +128,9 @@ class ListWatch:
                 with closing(connection):
                     await connection.check()
                     await connection.set_up(b"naming", b"watch")
-                    for each in services:
+                    for service in services:
                         members = '"namespace":"{}","groupName":"{}","serviceName":"{}"'.format(
-                            *each
+                            *service
                         )
                         members += ',"module":"naming","subscribe":true,"clusters":""'
                         await connection.call(b"SubscribeServiceRequest", members.encode())
@@ -137,6 +139,10 @@ class ListWatch:
 
     def _on_list(self, service: Service, message: bytes) -> None:
         hosts = grpc_clients.hosts_in(message)
-        listed = {f"{it['ip']}:{it['port']}" for it in hosts if it["healthy"] and it["enabled"]}
+        listed = {
+            f"{host['ip']}:{host['port']}" for host in hosts if host["healthy"] and host["enabled"]
+        }
         self.listed[service] = listed
-        self.left |= {(service.name, each) for each in self.running.get(service, set()) - listed}
+        self.left |= {
+            (service.name, instance) for instance in self.running.get(service, set()) - listed
+        }

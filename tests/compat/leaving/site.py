@@ -65,7 +65,7 @@ class Operator:
 
     def command(self, part: str) -> str:
         """Return the tutorial's first command that has this part."""
-        return next(each for each in self._commands if part in each)
+        return next(command for command in self._commands if part in command)
 
     def enter_cluster(self) -> None:
         self._prelude.append(self.command("operator/env"))
@@ -123,7 +123,9 @@ class LeavingSite:
         for log in self.nacos.access_logs:
             # What this test has sent to set Nacos up is no caller's traffic.
             log.write_text("")
-        self.processes = {each.name: self._start(each) for each in applications}
+        self.processes = {
+            application.name: self._start(application) for application in applications
+        }
         self.spawn = run_in_background(stack)
         self.company = BalancedCompany(company, tokens)
         self._playing = self.spawn(self.company.run())
@@ -160,22 +162,28 @@ class LeavingSite:
         def post(path: str, **form: str) -> None:
             self.nacos.http.post(f"/v1/{path}", data=form).raise_for_status()
 
-        users = ["shop", *dict.fromkeys(each.team for each in company.services)]
+        users = ["shop", *dict.fromkeys(service.team for service in company.services)]
         for user in users:
             post("auth/users", username=user, password=_PASSWORD)
-        tokens = {it: token_of(self.nacos.http, "/v1/auth/login", it, _PASSWORD) for it in users}
+        tokens = {
+            name: token_of(self.nacos.http, "/v1/auth/login", name, _PASSWORD) for name in users
+        }
         for user in users:
             post("auth/roles", username=user, role="programs")
         for namespace in ("", "public", *NAMESPACES[1:]):
             post("auth/permissions", role="programs", resource=f"{namespace}:*:*", action="rw")
         for namespace in NAMESPACES[1:]:
             post("console/namespaces", customNamespaceId=namespace, namespaceName=namespace)
-        for each in self.applications:
-            publish(self.nacos.http, *each.item("title-0"))
-            if each.is_alibaba:
-                publish(self.nacos.http, "SENTINEL_GROUP", f"{each.service}-flow-rules", _LIMIT)
-        items = [(each, COMMON_ITEM) for each in NAMESPACES]
-        items += [(each.namespace, name) for each in company.services for name in each.items]
+        for application in self.applications:
+            publish(self.nacos.http, *application.item("title-0"))
+            if application.is_alibaba:
+                publish(
+                    self.nacos.http, "SENTINEL_GROUP", f"{application.service}-flow-rules", _LIMIT
+                )
+        items = [(name, COMMON_ITEM) for name in NAMESPACES]
+        items += [
+            (service.namespace, name) for service in company.services for name in service.items
+        ]
 
         def add(namespace: str, name: str) -> None:
             tenant = namespace.removeprefix("default")
@@ -213,7 +221,7 @@ class LeavingSite:
         if application is JAVA_14:
             java = f"java -Xmx96m -XX:TieredStopAtLevel=1 -Duser.home={home}"
             source = Path(__file__).parents[1] / "leaving/OldShop.java"
-            callees = " ".join(each.service for each in self.applications)
+            callees = " ".join(app.service for app in self.applications)
             command = f"{java} -cp '{BUILT}/nacos-1.4.2/*' {source} {callees}"
         else:
             command = application.install(home, [balancer] * 3)
@@ -243,10 +251,12 @@ class LeavingSite:
         for namespace in ("public", *NAMESPACES[1:]):
             query = {"namespaceId": namespace, "withInstances": "true"}
             query |= {"pageNo": "1", "pageSize": "10000"}
-            for each in self.nacos.http.get("/v1/ns/catalog/services", params=query).json():
-                hosts = [it for some in each["clusterMap"].values() for it in some["hosts"]]
-                if addresses := {f"{it['ip']}:{it['port']}" for it in hosts if it["port"]}:
-                    running[Service(namespace, each["groupName"], each["serviceName"])] = addresses
+            for service in self.nacos.http.get("/v1/ns/catalog/services", params=query).json():
+                hosts = [host for some in service["clusterMap"].values() for host in some["hosts"]]
+                if addresses := {f"{host['ip']}:{host['port']}" for host in hosts if host["port"]}:
+                    running[Service(namespace, service["groupName"], service["serviceName"])] = (
+                        addresses
+                    )
         for log in self.nacos.access_logs:
             log.write_text(re.sub(r".*withInstances.*\n", "", log.read_text()))
         return running

@@ -85,10 +85,14 @@ class Trial:
         await self.steadily(seconds)
         last, gaps = next(self._numbers), []
         # A retry goes even to an ejected instance.
-        chosen = {int(each.call): each.instance for each in reversed(self.arrivals) if each.call}
+        chosen = {
+            int(arrival.call): arrival.instance
+            for arrival in reversed(self.arrivals)
+            if arrival.call
+        }
         for instance in instances:
             own = sorted(call for call, name in chosen.items() if name == instance)
-            gaps += (later - each for each, later in itertools.pairwise([first, *own, last]))
+            gaps += (later - earlier for earlier, later in itertools.pairwise([first, *own, last]))
         return max(gaps) / 20 if max(gaps) > 24 else 0
 
     async def receive(self, instance: str, call: str, peer: object) -> int:
@@ -128,8 +132,8 @@ async def instances(trials: Mapping[str, Trial], *, is_grpc: bool) -> AsyncItera
         return instance.encode()
 
     peers = set[object]()
-    for each in trials.values():
-        each.peers = peers
+    for trial in trials.values():
+        trial.peers = peers
     ports = {name: free_port() for name in "abc"}
     async with AsyncExitStack() as stack:
         for name, port in ports.items():

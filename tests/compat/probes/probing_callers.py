@@ -109,8 +109,8 @@ async def grpc_library(stage: Stage) -> AsyncIterator[Send]:
     async with AsyncExitStack() as stack:
         stack.callback(os.environ.pop, "GRPC_XDS_BOOTSTRAP_CONFIG")
         channels = {
-            each: await stack.enter_async_context(grpc.aio.insecure_channel(f"xds:///{each}"))
-            for each in stage.services
+            service: await stack.enter_async_context(grpc.aio.insecure_channel(f"xds:///{service}"))
+            for service in stage.services
         }
         yield send
 
@@ -122,9 +122,9 @@ async def starter(stage: Stage) -> AsyncIterator[Send]:
         "ssgovern.zone=near",
         "ssgovern.trust-lane=true",
     ]
-    for number, each in enumerate(stage.services):
+    for number, service in enumerate(stage.services):
         route = f"{routes_of('boot3')}[{number}]"
-        settings += f"{route}.uri=lb://{each}", f"{route}.predicates[0]=Host={each}"
+        settings += f"{route}.uri=lb://{service}", f"{route}.predicates[0]=Host={service}"
     program = stage.spring.probe("boot3", "Edge", *settings)
     async with _through(program.port, program.said) as send:
         try:
@@ -182,7 +182,7 @@ async def sentinel(stage: Stage) -> AsyncIterator[Send]:
 
 @asynccontextmanager
 async def dubbo(stage: Stage) -> AsyncIterator[Send]:
-    providers = (f"{stage.listed[each]}:{port}" for each, port in stage.served.items())
+    providers = (f"{stage.listed[name]}:{port}" for name, port in stage.served.items())
     async with _through(*await asyncio.to_thread(_java, stage, "dubbo", *providers)) as send:
         yield send
 

@@ -36,7 +36,7 @@ def no(check: Check) -> Check:
 
 def scripted(check: Check, *cycle: int | tuple[int, float]) -> Check:
     """Let each instance repeat these statuses, or statuses and delays."""
-    steps = [each if isinstance(each, tuple) else (each, 0) for each in cycle]
+    steps = [step if isinstance(step, tuple) else (step, 0) for step in cycle]
 
     async def run(trial: Trial) -> object:
         trial.script = lambda _instance, count: steps[count % len(steps)]
@@ -56,7 +56,7 @@ def in_lane(check: Check) -> Check:
 def gives(wanted: int | str, seconds: int = 1) -> Check:
     async def check(trial: Trial) -> bool:
         replies = await trial.steadily(seconds)
-        return any(wanted in (each.status, each.text.strip('"')) for each in replies)
+        return any(wanted in (reply.status, reply.text.strip('"')) for reply in replies)
 
     return check
 
@@ -86,7 +86,7 @@ async def stays(trial: Trial) -> bool:
 
 
 async def alternates(trial: Trial) -> bool:
-    return all(one != other for one, other in itertools.pairwise(await trial.in_turn(25)))
+    return all(answer != other for answer, other in itertools.pairwise(await trial.in_turn(25)))
 
 
 async def is_copied(trial: Trial) -> bool:
@@ -106,7 +106,7 @@ async def backs_off(trial: Trial) -> bool:
 
 async def spills(trial: Trial) -> bool:
     await trial.at_once(12, 1)
-    return any(each.instance == "b" for each in trial.arrivals)
+    return any(arrival.instance == "b" for arrival in trial.arrivals)
 
 
 async def warms_up(trial: Trial) -> bool:
@@ -150,12 +150,12 @@ async def shares(trial: Trial) -> bool:
         with suppress(TimeoutError):
             await asyncio.wait_for(trial.call_elsewhere(), 0.1)
         await asyncio.sleep(0.05)
-    return any(each.status != 200 for each in await trial.steadily(1))
+    return any(reply.status != 200 for reply in await trial.steadily(1))
 
 
 async def is_refused(trial: Trial) -> bool:
     replies = await trial.steadily(8)
-    return len({each.call for each in trial.arrivals}) < len(replies)
+    return len({arrival.call for arrival in trial.arrivals}) < len(replies)
 
 
 async def pauses(trial: Trial) -> float:
@@ -170,7 +170,7 @@ async def pauses_briefly(trial: Trial) -> bool:
 
 async def is_asked(trial: Trial) -> bool:
     await trial.steadily(6)
-    return sum(not each.call for each in trial.arrivals) > 3
+    return sum(not arrival.call for arrival in trial.arrivals) > 3
 
 
 async def has_trial_calls(trial: Trial) -> bool:

@@ -39,7 +39,7 @@ def render(*values: str, namespace: str = "test") -> subprocess.CompletedProcess
     if not has_registry("kubernetes"):
         pytest.skip("Kubernetes is not installed: it needs micromamba")
     command = [str(BIN / "helm"), "template", "ss-govern", str(CHART), "-n", namespace]
-    settings = [f"--set={each}" for each in (IMAGE, CHOICES, *values)]
+    settings = [f"--set={value}" for value in (IMAGE, CHOICES, *values)]
     return subprocess.run([*command, *settings], capture_output=True, text=True, check=False)
 
 
@@ -154,7 +154,7 @@ class ControlPlane:
 
     def items(self, path: str) -> dict[str, Any]:
         found = self.http.get(path).raise_for_status().json()["items"]
-        return {each["metadata"]["name"]: each for each in found}
+        return {resource["metadata"]["name"]: resource for resource in found}
 
     def namespace(self, name: str) -> KubeNamespace:
         """Create a namespace that admits only pods of the strictest security level."""

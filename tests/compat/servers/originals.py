@@ -65,7 +65,7 @@ def original_eureka(place: Path) -> Iterator[int]:
     command = (
         "exec java -Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
         f" -cp '{home}/classes:{home}/lib/*'"
-        f" original.EurekaServer {' '.join(f'--{each}' for each in settings)}"
+        f" original.EurekaServer {' '.join(f'--{setting}' for setting in settings)}"
     )
     ready = f"http://127.0.0.1:{port}/eureka/apps/"
     with _running(command, place / "eureka.log", ready, {}, "applications"):

@@ -99,7 +99,7 @@ def real_nacos(
     }
     properties["nacos.plugin.auth.nacos.token.secret.key"] = properties[key]  # its name in 3.3
     argv = [*launcher, "java", f"-Xmx{heap_mb}m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-    argv += [f"--add-opens=java.base/{each}=ALL-UNNAMED" for each in _OPENED]
+    argv += [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in _OPENED]
     argv += [f"-D{name}={value}" for name, value in properties.items()]
     argv += ["-jar", str(Path(jar).resolve())]
     log = home / "output.log"

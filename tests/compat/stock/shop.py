@@ -20,7 +20,9 @@ class Shop:
 
     async def addresses(self, service):
         query = nacos.ListInstanceParam(service_name=service, group_name=GROUP, healthy_only=True)
-        return [f"{each.ip}:{each.port}" for each in await self.naming.list_instances(query)]
+        return [
+            f"{instance.ip}:{instance.port}" for instance in await self.naming.list_instances(query)
+        ]
 
     async def title(self, _request):
         return web.Response(text=self.content.removeprefix("title="))

@@ -82,7 +82,7 @@ def test_revoke_reports_the_last_use_of_a_token(guarded: Guarded) -> None:
     token = json.loads(made.stdout)["token"]
     id_ = token.split("_")[1]
     listed = json.loads(guarded.ask("access", "tokens", "list", "--json").stdout)
-    [unused] = [each for each in listed if each["id"] == id_]
+    [unused] = [entry for entry in listed if entry["id"] == id_]
     assert (unused["last_used_minutes_ago"], unused["sessions"]) == (None, 0)
     with ssgovern.blocking.connect(guarded.node.address, token=token, timeout=30.0) as registry:
         registry.status()

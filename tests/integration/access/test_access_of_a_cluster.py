@@ -85,7 +85,7 @@ def test_access_settings_survive_founding_a_cluster(tmp_path: Path) -> None:
             assert first.kill(signal.SIGTERM) == 0
             first.arguments = clustered
             cluster.start()
-            await until_status(admin, lambda status: sum(each.live for each in status.nodes) == 2)
+            await until_status(admin, lambda status: sum(node.live for node in status.nodes) == 2)
         async with cluster.connect(token=made["token"]) as admin:
             state = (await AccessAdministration(admin).show()).state
             assert [user.name for user in state.users] == ["admin"]
@@ -120,7 +120,7 @@ def test_every_node_filters_services_by_rights(tmp_path: Path) -> None:
                 cluster.connect(token=shop, namespace="prod") as client,
                 client.subscribe_prefix("") as following,
             ):
-                assert [each.service for each in await client.services()] == SERVICES
+                assert [summary.service for summary in await client.services()] == SERVICES
                 assert following.services == tuple(SERVICES)
                 for number in cluster.nodes:
                     await is_told_of_orders(cluster.http[number], shop, admin)
@@ -156,7 +156,7 @@ def test_every_node_filters_services_by_rights(tmp_path: Path) -> None:
                 query = {"page_size": 3, "page_token": page_token}
                 answer = await http.get("/namespaces/prod/services", params=query)
                 assert "hidden" not in answer.text
-                listed += [each["service"] for each in answer.json()["services"]]
+                listed += [entry["service"] for entry in answer.json()["services"]]
                 page_token = answer.json()["next_page_token"]
             assert listed == SERVICES
             for path, names in (
@@ -233,7 +233,7 @@ def test_a_version_records_its_author_through_any_node(tmp_path: Path) -> None:
                     assert late.status_code == 412
             for group in groups:
                 found = (await client.get(group)).json()["items"]
-                assert [(each["name"], each["author"]) for each in found] == [
+                assert [(entry["name"], entry["author"]) for entry in found] == [
                     (item, author) for item in SERVICES
                 ]
 

@@ -140,6 +140,6 @@ def test_a_call_without_read_logs_only_that(
         with pytest.raises(httpx.ConnectError) as raised:
             client.get("http://ledger/")
     notes = getattr(raised.value, "__notes__", ())
-    [line] = (each for each in caplog.messages if "lacks the right" in each)
+    [line] = (message for message in caplog.messages if "lacks the right" in message)
     assert cause in line
-    assert not any("no instance" in each for each in (*notes, *caplog.messages))
+    assert not any("no instance" in message for message in (*notes, *caplog.messages))

@@ -45,7 +45,7 @@ def site() -> Iterator[GuardedPorts]:
 
 def sessions_of(site: GuardedPorts, token: str) -> int:
     listed = json.loads(site.run("access tokens list --json"))
-    return sum(each["sessions"] for each in listed if each["id"] in token)
+    return sum(entry["sessions"] for entry in listed if entry["id"] in token)
 
 
 def sdk(site: GuardedPorts, token: str) -> Iterator[None]:
@@ -213,7 +213,7 @@ def telemetry(site: GuardedPorts, own: str, sender: str) -> Iterator[None]:
     wait_until(lambda: get(web, "/healthz/ready")[0] == 200, command.said)
     with ExitStack() as stack:
         stack.callback(command.end)
-        agent, exporter = (stack.enter_context(channel_to(each)) for each in (agents, otlp))
+        agent, exporter = (stack.enter_context(channel_to(port)) for port in (agents, otlp))
         stream = agent.stream_unary("/skywalking.v3.LogReportService/collect").future(
             stack.enter_context(open_stream()), metadata=[("authentication", sender)]
         )
@@ -238,7 +238,10 @@ def is_connected(port: int) -> bool:
 def is_listed(site: GuardedPorts, port: int) -> bool:
     async def ports() -> list[int]:
         async with ssgovern.connect(site.node.address, token=site.admin, timeout=60) as registry:
-            return [each.port for each in await find_collectors(registry.capability("telemetry"))]
+            return [
+                collector.port
+                for collector in await find_collectors(registry.capability("telemetry"))
+            ]
 
     return port in asyncio.run(ports())
 

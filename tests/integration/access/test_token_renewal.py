@@ -34,7 +34,7 @@ def site() -> Iterator[GuardedPorts]:
 
 def sessions_of(site: GuardedPorts, token: str) -> int:
     listed = json.loads(site.run("access tokens list --json"))
-    return sum(each["sessions"] for each in listed if each["id"] in token)
+    return sum(entry["sessions"] for entry in listed if entry["id"] in token)
 
 
 def test_a_client_keeps_its_connection_and_never_trades_a_good_token_for_a_bad_one(
@@ -92,7 +92,7 @@ def test_a_collector_stays_listed_when_its_old_token_is_revoked(
             await asyncio.to_thread(renew)
             found = await find_collectors(registry.capability("telemetry"))
             running.cancel()
-            return [each.id for each in found]
+            return [collector.id for collector in found]
 
     assert "renewed" in asyncio.run(listed())
 
@@ -144,7 +144,7 @@ def test_the_manuals_renewal_moves_every_program_and_loses_no_count(site: Guarde
 
         def counted() -> int:
             edges = json.loads(site.run("telemetry topology --json"))["edges"]
-            return sum(each["calls"] for each in edges if each["callee"] == "cart")
+            return sum(edge["calls"] for edge in edges if edge["callee"] == "cart")
 
         wait_until(lambda: counted() == 1)
         with Traffic(port) as traffic:

@@ -130,14 +130,14 @@ class Company:
 
 def denied(answer: httpx.Response, *words: str) -> None:
     assert answer.status_code == 403, answer.text
-    assert all(each in answer.text for each in ("lacks the right", *words)), answer.text
+    assert all(text in answer.text for text in ("lacks the right", *words)), answer.text
 
 
 @contextmanager
 def denial(*words: str) -> Iterator[None]:
     with pytest.raises(PermissionDeniedError) as raised:
         yield
-    assert all(each in raised.value.message for each in words), raised.value.message
+    assert all(word in raised.value.message for word in words), raised.value.message
 
 
 # --- the interfaces: each shows a team's own work, and what it cannot do to the other team -------
@@ -219,11 +219,11 @@ def ways_of_publishing(team: Team, item: str, text: str) -> dict[str, Callable[[
 def gateway(team: Team, other: Team) -> None:
     """Each has a host, and a path of a shared one. No way of writing reaches the other's."""
     company = team.company
-    for each in (team, other):
-        shared = f"{{match: {{path: /{each.name}/*}}, forward: {each.web}}}"
-        own = each.entries("own", f"{{forward: {each.web}}}", hosts=each.host)[1]
-        text = f"{own}---\n{each.entries('www', shared, hosts='www.example')[1]}"
-        assert "warning" not in each.run("rules apply - --wait", text)
+    for owner in (team, other):
+        shared = f"{{match: {{path: /{owner.name}/*}}, forward: {owner.web}}}"
+        own = owner.entries("own", f"{{forward: {owner.web}}}", hosts=owner.host)[1]
+        text = f"{own}---\n{owner.entries('www', shared, hosts='www.example')[1]}"
+        assert "warning" not in owner.run("rules apply - --wait", text)
     assert f"{other.name}-own" not in team.run("rules show gateway")
     said = team.run("rules explain --from gateway --path /", code=1)
     assert "lacks the right" in said
@@ -253,9 +253,9 @@ def gateway(team: Team, other: Team) -> None:
     team.sdk.configuration.publish(*exposing)
     team.run(f"rules restore gateway.entry.{team.name}-own {made.version - 1} --wait")
     team.run(f"rules restore gateway.entry.{team.name}-own {made.version}", code=1)
-    for each in (team, other):
-        assert company.served(each.host) == each.web
-        assert company.served("www.example", f"/{each.name}/1") == each.web
+    for owner in (team, other):
+        assert company.served(owner.host) == owner.web
+        assert company.served("www.example", f"/{owner.name}/1") == owner.web
     page = team.send("http3", "GET", "/gateway").text
     assert (team.host in page, other.host in page) == (True, False)
     editor = f"/rules/default/default/gateway/edit?kind=entry&part={team.name}-own&rule=1"
@@ -338,7 +338,9 @@ def eureka(team: Team, other: Team) -> None:
         asyncio.run(copy_as_a_link_does())
     everybody = team.company.admin
     found = team.company.send(everybody, "eureka", "GET", f"/eureka/vips/{other.web}").json()
-    assert [each["name"] for each in found["applications"]["application"]] == [other.web.upper()]
+    assert [application["name"] for application in found["applications"]["application"]] == [
+        other.web.upper()
+    ]
 
 
 def consul(team: Team, other: Team) -> None:
@@ -377,11 +379,11 @@ def nacos(team: Team, other: Team) -> None:
         fields |= {"accessToken": team.token, "group": "DEFAULT_GROUP"}
         return team.send("nacos", method, f"/nacos/v1/{path}", params=fields)
 
-    for each, status in ((team, 200), (other, 403)):
-        instance = {"serviceName": f"{each.name}-java", "ip": "127.0.0.1", "port": "80"}
+    for owner, status in ((team, 200), (other, 403)):
+        instance = {"serviceName": f"{owner.name}-java", "ip": "127.0.0.1", "port": "80"}
         for method in ("POST", "PUT", "DELETE"):
             assert send(method, "ns/instance", **instance).status_code == status
-        item = {"dataId": f"{each.name}-java.txt", "content": "x"}
+        item = {"dataId": f"{owner.name}-java.txt", "content": "x"}
         for method in ("POST", "GET", "DELETE"):
             assert send(method, "cs/configs", **item).status_code == status
 
@@ -389,7 +391,7 @@ def nacos(team: Team, other: Team) -> None:
 def zookeeper(team: Team, other: Team) -> None:
     """Dubbo's providers, applications and mappings, with the manual's role."""
     shown, names = documented_needs("migrate/zookeeper", "shop-app"), {"shop": team, "pay": other}
-    needs = (re.sub("shop|pay", lambda word: names[word[0]].name, each) for each in shown)
+    needs = (re.sub("shop|pay", lambda word: names[word[0]].name, line) for line in shown)
     token = granted_token(team.company.site.env, f"{team.name}-app", *needs)
     auth = [("digest", f"any:{team.company.accepted(token)}")]
     client = KazooClient(f"127.0.0.1:{team.company.ports['zookeeper']}", 30, auth_data=auth)
@@ -415,9 +417,9 @@ def zookeeper(team: Team, other: Team) -> None:
 def transactions(team: Team, other: Team) -> None:
     """A saga runs the team's own handlers, and not the other's."""
     ran: list[str] = []
-    names = [f"{each.name}-for-{team.name}" for each in (team, other)]
-    for each, name in zip((team, other), names, strict=True):
-        resource = each.sdk.resource(name)
+    names = [f"{owner.name}-for-{team.name}" for owner in (team, other)]
+    for owner, name in zip((team, other), names, strict=True):
+        resource = owner.sdk.resource(name)
         resource.do(lambda _step, name=name: ran.append(name))
         resource.undo(lambda _step: None)
     team.sdk.saga(f"{team.name}-1", [(names[0], {})], timeout=60, wait=60)
@@ -435,4 +437,4 @@ def test_each_team_does_its_own_work_and_cannot_touch_the_others() -> None:
         for interface in (*written, eureka, consul, nacos, zookeeper, transactions):
             interface(shop, pay)
             interface(pay, shop)
-        assert not any("Traceback" in each.said() for each in company.nodes.values())
+        assert not any("Traceback" in node.said() for node in company.nodes.values())

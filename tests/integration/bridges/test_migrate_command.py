@@ -175,7 +175,7 @@ def test_a_copy_follows_its_original_after_an_operator_replaced_its_metadata(
         side = OurSide(cluster_client, "default", "default", ttl_s=600, timeout_s=60)
         inward, outward = (Mirror(name, side.traits, hold_s=0) for name in ("test", "ours"))
         wanted = NameFilter((service,))
-        first, second = (SideInstance(service, Instance("i", HOST, 1, each)) for each in (1, 2))
+        first, second = (SideInstance(service, Instance("i", HOST, 1, port)) for port in (1, 2))
         try:
             copy = copy_of(first, "test").instance
             await side.put(SideInstance(service, copy), None)

@@ -24,7 +24,7 @@ def test_an_import_is_whole_or_nothing_and_every_node_follows_the_move(tmp_path:
 
         def users() -> list[str]:
             listed = json.loads(cluster.run("access", "users", "list", "--json").stdout)
-            return [each["name"] for each in listed if each["imported"]]
+            return [user["name"] for user in listed if user["imported"]]
 
         for arguments, code, said in (
             (("--dump", str(cut), *with_key), 2, "cut off"),
@@ -43,7 +43,7 @@ def test_an_import_is_whole_or_nothing_and_every_node_follows_the_move(tmp_path:
         assert done.returncode == 0, done
         assert users() == list(PASSWORDS)
         held = old_token("shop")
-        wait_until(lambda: {cluster.status(each, held) for each in cluster.ports} == {200})
+        wait_until(lambda: {cluster.status(port, held) for port in cluster.ports} == {200})
         assert cluster.log_in(cluster.ports[1], "nacos", "nacos").startswith("eyJ")
         again = cluster.run("migrate", "import-users", "--dump", str(whole))
         assert "0 new, 0 changed, 2 unchanged" in again.stdout, again
@@ -58,6 +58,6 @@ def test_an_import_is_whole_or_nothing_and_every_node_follows_the_move(tmp_path:
             200
         }
         shown = done.stdout + cluster.run("audit", "--json").stdout + cluster.said()
-        assert not any(each in shown for each in (WRITTEN_KEY, SECRET.hex(), "$2a$"))
-    stored = (each for each in (tmp_path / "cluster").rglob("*") if each.is_file())
-    assert not any(SECRET.hex().encode() in each.read_bytes() for each in stored)
+        assert not any(secret in shown for secret in (WRITTEN_KEY, SECRET.hex(), "$2a$"))
+    stored = (path for path in (tmp_path / "cluster").rglob("*") if path.is_file())
+    assert not any(SECRET.hex().encode() in path.read_bytes() for path in stored)

@@ -96,7 +96,7 @@ class FakeNacos:
             case "GET", "ns/service/list":
                 answer = 200, {"count": 1, "doms": ["s"]}
             case "GET", "ns/instance/list":
-                answer = 200, {"hosts": [it for it in self.hosts.values() if it["enabled"]]}
+                answer = 200, {"hosts": [host for host in self.hosts.values() if host["enabled"]]}
             case "POST", "ns/instance":
                 state = {"enabled": fields["enabled"] == "true", "port": int(fields["port"])}
                 metadata = json.loads(fields["metadata"])
@@ -108,7 +108,10 @@ class FakeNacos:
                 item = self.items[fields["dataId"]]
                 answer = 200, item["content"], {"Content-MD5": item["md5"]}
             case "GET", "cs/configs" if self.major == 2:
-                rows = [it | {"group": "DEFAULT_GROUP", "md5": None} for it in self.items.values()]
+                rows = [
+                    stored | {"group": "DEFAULT_GROUP", "md5": None}
+                    for stored in self.items.values()
+                ]
                 answer = 200, {"totalCount": len(rows), "pageItems": rows}
         return answer
 
@@ -118,8 +121,8 @@ class FakeNacos:
             found = self.hosts.get(fields["ip"]) if fields["serviceName"] == "s" else None
         elif path.endswith("/cs/config/list"):
             rows = [
-                {"dataId": name, "groupName": "DEFAULT_GROUP", "md5": it["md5"]}
-                for name, it in self.items.items()
+                {"dataId": name, "groupName": "DEFAULT_GROUP", "md5": item["md5"]}
+                for name, item in self.items.items()
             ]
             found = {"totalCount": len(rows), "pageItems": rows}
         else:
@@ -155,12 +158,12 @@ def test_nacos_3_shows_a_disabled_original_only_after_a_login(credentials: str) 
         assert len(await side.read(NameFilter())) == 1
         nacos.hosts[HOST]["enabled"] = False
         found = await side.read(NameFilter())
-        assert [each.instance.enabled for each in found] == ([False] if credentials else [])
+        assert [instance.instance.enabled for instance in found] == ([False] if credentials else [])
         nacos.hosts.clear()
         assert await side.read(NameFilter()) == []
 
     notes = with_side(nacos, credentials, use)
-    assert ["--credentials-file" in each for each in notes] == ([] if credentials else [True])
+    assert ["--credentials-file" in note for note in notes] == ([] if credentials else [True])
 
 
 @pytest.mark.parametrize("credentials", ["", "nacos:word"])
@@ -259,7 +262,10 @@ def test_an_item_that_nacos_decrypts_becomes_a_secret(node: NodeProcess, major: 
         assert done.returncode == 0, done
         found = {name: sdk.configuration.get(name) for name in nacos.items}
         assert sdk.configuration.get("cipher-aes-earlier", version=1).secret
-    assert {name: (it.text, it.secret, dict(it.labels)) for name, it in found.items()} == {
+    assert {
+        name: (version.text, version.secret, dict(version.labels))
+        for name, version in found.items()
+    } == {
         "cipher-aes-db": (CLEAR, True, {}),
         "cipher-aes-malformed": ("a: [", True, {}),
         "cipher-aes-earlier": (CLEAR, True, {}),
@@ -278,7 +284,7 @@ def test_a_schema_guards_a_decrypted_item(node: NodeProcess, content: str) -> No
     with ssgovern.blocking.connect(node.address, namespace="guarded") as sdk:
         sdk.configuration.publish("cipher-aes-db.schema.json", '{"required": ["b"]}')
         done = migrate("nacos", nacos, node, "--namespace", "guarded")
-        assert [each.name for each in sdk.configuration.items()] == ["cipher-aes-db.schema.json"]
+        assert [item.name for item in sdk.configuration.items()] == ["cipher-aes-db.schema.json"]
     assert (done.returncode, "cannot copy config" in done.stderr) == (1, True), done
 
 
@@ -289,7 +295,7 @@ def test_a_decrypted_item_is_not_copied_to_a_node_without_a_key(tmp_path: Path) 
     nacos.publish("plain", "a: 1")
     with running(tmp_path) as keyless, ssgovern.blocking.connect(keyless.address) as sdk:
         done = migrate("nacos", nacos, keyless)
-        assert [each.name for each in sdk.configuration.items()] == ["plain"]
+        assert [item.name for item in sdk.configuration.items()] == ["plain"]
     assert (done.returncode, "no key for secrets" in done.stderr) == (1, True), done
 
 

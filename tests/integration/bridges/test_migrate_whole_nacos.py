@@ -50,7 +50,7 @@ def test_a_nacos_that_returns_empty_deletes_nothing(move: Move, nacos: SmallNaco
         move.old.publish(name, "1")
 
     def here() -> list[object]:
-        return [(len(move.new.hosts(each)), move.new.content(each)) for each in names]
+        return [(len(move.new.hosts(service)), move.new.content(service)) for service in names]
 
     with move.bridge():
         move.until(here, [(1, "1")] * 3)
@@ -129,7 +129,9 @@ def test_the_direction_in_never_writes_to_nacos(move: Move, nacos: SmallNacos) -
         move.until(lambda: move.new.content("a"), "1")
         move.new.publish("a", "2")
         move.says("has changed in ss-govern, but --direction in writes nothing to Nacos")
-    assert [each for each in nacos.requests if each[:3] != "GET"] == ["POST /v1/auth/login"]
+    assert [request for request in nacos.requests if request[:3] != "GET"] == [
+        "POST /v1/auth/login"
+    ]
 
 
 def test_finish_can_be_forced_without_nacos(move: Move, nacos: SmallNacos) -> None:
@@ -149,7 +151,11 @@ def test_a_persistent_copy_is_healthy_only_while_a_bridge_runs(move: Move) -> No
     """It recovers with the next bridge, which also removes it if its original has gone."""
 
     def health() -> list[bool]:
-        return [it.healthy for name in ("db", "gone") for it in move.sdk.get(name, group=GROUP)]
+        return [
+            instance.healthy
+            for name in ("db", "gone")
+            for instance in move.sdk.get(name, group=GROUP)
+        ]
 
     for name in ("db", "gone"):
         move.old.instance("POST", name, move.node.port, ephemeral=False)
@@ -185,7 +191,7 @@ def test_notices_tell_of_a_conflict_a_failing_switch_back_and_a_killed_bridge(
             names = [f"s{number}" for number in range(12)]
             asyncio.run(_register_and_cut(move, names))
             until_heard("the switch back to Nacos is failing: 12 instances")
-            assert [len(move.new.hosts(each)) for each in names] == [1] * 12
+            assert [len(move.new.hosts(name)) for name in names] == [1] * 12
             refused = move.run("migrate", "finish", move.url)
             assert "cannot finish: 12 instances are on neither side" in refused.stderr, refused
         until_heard("WARNING: the bridge to Nacos has stopped")
@@ -207,7 +213,7 @@ def test_a_name_flows_both_ways_and_keeps_the_mark(move: Move, nacos: SmallNacos
     id_ = move.namespace
 
     def listed() -> list[list[str]]:
-        return [each.split()[:3] for each in move.run("namespaces", "list").stdout.splitlines()]
+        return [line.split()[:3] for line in move.run("namespaces", "list").stdout.splitlines()]
 
     move.sdk.configuration.publish("a", "1")
     with move.bridge():

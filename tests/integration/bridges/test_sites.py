@@ -90,11 +90,11 @@ class LinkedCluster:
             names = ("default/pay", "shop/*", "default/cart")
             # `carts` is the `vipAddress` of `cart`.
             copied = [*names, "default/carts", "ssg-sites/*"]
-            own = [("default", each, ["read", "register", "write"]) for each in copied]
+            own = [("default", pattern, ["read", "register", "write"]) for pattern in copied]
             items = ("default/pay.yaml", "default/@pay/*", "shop/*", "mapping/*")
-            own += [("default", each, ["config-publish", *ITEMS]) for each in items]
+            own += [("default", item, ["config-publish", *ITEMS]) for item in items]
             await access.set_role("link", own)
-            grants = [("default", each, ["read"]) for each in names]
+            grants = [("default", name, ["read"]) for name in names]
             await access.set_role("export", [*grants, *(("default", e, ITEMS) for e in items)])
             for role in ("link", "export"):
                 (self.root / role).write_text((await access.create_token(roles=[role])).token)
@@ -133,8 +133,8 @@ class Story:
         self.resolver.nameservers, self.resolver.port = ["127.0.0.1"], 8600
 
     async def run(self) -> None:
-        for each in (self.west, self.east):
-            await each.issue_tokens()
+        for cluster in (self.west, self.east):
+            await cluster.issue_tokens()
         self.east.node.kill(signal.SIGTERM)
         shutil.copytree(self.east.node.data_dir, self.east.root / "empty")
         self.east.node.start()
@@ -179,7 +179,10 @@ class Story:
     async def states(self, registry: ssgovern.Registry | None = None) -> dict[str, str]:
         found = await (registry or self.here).get("pay")
         words = {(True, True): "on", (False, True): "standby"}
-        return {it.host: words.get((it.enabled, it.healthy), "unhealthy") for it in found}
+        return {
+            instance.host: words.get((instance.enabled, instance.healthy), "unhealthy")
+            for instance in found
+        }
 
     async def answers(self) -> set[bytes]:
         """Call `pay` as the SDK chooses; return the sites that answer."""
@@ -196,7 +199,7 @@ class Story:
 
     async def resolved(self) -> set[str]:
         with suppress(dns.exception.DNSException):
-            return {str(each) for each in await self.resolver.resolve("pay.ssg.", "A")}
+            return {str(record) for record in await self.resolver.resolve("pay.ssg.", "A")}
         return set()
 
     async def content(self, name: str, group: str = "default") -> str | None:
@@ -234,34 +237,37 @@ class Story:
             async def seen() -> list[tuple[str, ...]]:
                 answer = await http.get(url.format(WEST))
                 found = answer.json()["application"]["instance"] if answer.is_success else []
-                return [(it["status"], it["hostName"], it["vipAddress"]) for it in found]
+                return [
+                    (instance["status"], instance["hostName"], instance["vipAddress"])
+                    for instance in found
+                ]
 
             await self.until(seen, [("UP", "cart.east", "carts")])
             (await http.delete(url.format(EAST) + "/c")).raise_for_status()
             await self.until(seen, [])
         hidden = await self.there.register("private", host=EAST, port=8080)
         twins = [
-            await each.register("stock", group="shop", host=EAST, port=8080)
-            for each in (self.there, self.here)
+            await registry.register("stock", group="shop", host=EAST, port=8080)
+            for registry in (self.there, self.here)
         ]
         await self.until_said(f"both sites have shop@@stock {EAST}:8080")
         await twins[1].deregister()
 
         async def stock() -> list[tuple[Any, ...]]:
             found = await self.here.get("stock", group="shop")
-            return [(each.available, each.metadata.get("site")) for each in found]
+            return [(instance.available, instance.metadata.get("site")) for instance in found]
 
         await self.until(stock, [(True, "east")])
         assert not await self.here.get("private")
-        for each in (hidden, twins[0]):
-            await each.deregister()
+        for registration in (hidden, twins[0]):
+            await registration.deregister()
 
     async def rejected_copy(self) -> None:
         """A copy that the nodes may not probe is a problem for as long as its original exists."""
 
         async def names_the_setting() -> list[bool]:
             [site] = await linked_sites(self.here)
-            return ["allowed_networks" in each.problems for each in site.links]
+            return ["allowed_networks" in link.problems for link in site.links]
 
         far = await self.there.register("far", group="shop", host="10.99.1.1", port=8080)
         await self.until(names_the_setting, [True, True])
@@ -321,7 +327,7 @@ class Story:
 
         async def complaints() -> list[bool]:
             [site] = await linked_sites(self.here)
-            return ["cannot read east" in each.problems for each in site.links]
+            return ["cannot read east" in link.problems for link in site.links]
 
         self.hosts.cut([1], [2])
         await self.until(self.states, {WEST: "on", EAST: "unhealthy"})
@@ -365,7 +371,7 @@ class Story:
         self.links[1].kill()
         await self.until(self.states, {WEST: "on"})
         [site] = await linked_sites(self.here)
-        assert [each.link for each in site.links] == ["a", "b"]
+        assert [link.link for link in site.links] == ["a", "b"]
 
 
 @pytest.fixture

@@ -159,7 +159,7 @@ def test_a_mistyped_name_is_explained(
     monkeypatch.setattr(socket, "getaddrinfo", unknown)
     wait_until(lambda: f"did you mean {service!r}" in notes())
     assert f"the registry has no instance of {mistyped!r}" in notes()
-    assert sum("did you mean" in each for each in caplog.messages) == 1
+    assert sum("did you mean" in message for message in caplog.messages) == 1
 
 
 @only([name for name in FACES if "grpc" in name])
@@ -197,7 +197,7 @@ def test_a_bypassed_proxy_is_reported_unless_it_is_the_environments(
 ) -> None:
     """The warning comes once, and without the proxy's password."""
     proxy, url = f"http://ann:secret@127.0.0.1:{free_port()}", f"http://{service}/"
-    for name in [each for each in os.environ if each.lower().endswith("_proxy")]:
+    for name in [variable for variable in os.environ if variable.lower().endswith("_proxy")]:
         monkeypatch.delenv(name)
     if not is_explicit:
         monkeypatch.setenv("http_proxy", proxy)
@@ -222,5 +222,5 @@ def test_a_bypassed_proxy_is_reported_unless_it_is_the_environments(
                 ) as client:
                     client.get(url)
         assert len(callee.seen) == 2
-    assert sum("not through the proxy" in each for each in caplog.messages) == is_explicit
+    assert sum("not through the proxy" in message for message in caplog.messages) == is_explicit
     assert "secret" not in caplog.text

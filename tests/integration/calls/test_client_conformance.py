@@ -70,10 +70,10 @@ def test_calls_are_spread_routed_and_counted(scene: Scene) -> None:
     assert seen.headers["tx_xid"] == seen.headers["tx-xid"] == XID
     assert not {"baggage", "tx_xid"} & set(old.seen[0].headers)
     counted = scene.governor.counts.drain()
-    assert {(each.caller, each.callee, each.status_class) for each in counted} == {
+    assert {(series.caller, series.callee, series.status_class) for series in counted} == {
         ("web", scene.service, 2)
     }
-    assert sum(each.calls for each in counted) == 7
+    assert sum(series.calls for series in counted) == 7
 
 
 def test_a_transaction_sees_its_failed_calls(
@@ -111,7 +111,7 @@ def test_other_hosts_are_untouched(scene: Scene) -> None:
         assert scene.face.call(f"127.0.0.1:{other.port}") == (503, b"other")
     [seen] = other.seen
     assert not {"traceparent", "baggage", "ssg-caller", "tx_xid", "tx-xid"} & set(seen.headers)
-    wait_until(lambda: [each.status_class for each in scene.governor.counts.drain()] == [5])
+    wait_until(lambda: [series.status_class for series in scene.governor.counts.drain()] == [5])
 
 
 def test_a_dead_instance_fails_no_call(scene: Scene) -> None:
@@ -121,7 +121,7 @@ def test_a_dead_instance_fails_no_call(scene: Scene) -> None:
     scene.rules(call=f"{{{IN_TURN}}}")
     for body in (b"ab", b"ab", [b"a", b"b"], [b"a", b"b"]):
         assert scene.call("/post", body=body) == (200, b"alive")
-    assert [each.body for each in alive.seen] == [b"ab"] * 4
+    assert [observation.body for observation in alive.seen] == [b"ab"] * 4
 
 
 @pytest.mark.parametrize("mode", [503, "reset", "half", "hang"])
@@ -130,10 +130,10 @@ def test_a_safe_call_is_repaired(scene: Scene, mode: int | str) -> None:
     bad, good = scene.callee("bad", mode), scene.callee("good")
     limit = ", attempt-timeout: 300ms" if mode == "hang" else ""
     scene.rules(call=f"{{{IN_TURN}, retry: {{attempts: 4, budget: 100%}}{limit}}}")
-    while not any("ssg-attempt" in each.headers for each in good.seen):
+    while not any("ssg-attempt" in observation.headers for observation in good.seen):
         assert scene.call(body=b"17") == (200, b"good")
     wait_until(lambda: bool(bad.seen))
-    assert {each.body for each in good.seen} == {b"17"}
+    assert {observation.body for observation in good.seen} == {b"17"}
 
 
 @only(HTTP)
@@ -175,7 +175,7 @@ def test_an_unsafe_call_is_sent_once(scene: Scene) -> None:
     callees = scene.callee("a", 503), scene.callee("b", 503)
     assert scene.call("/post", body=b"17")[0] == 503
     assert scene.call("/get", body=[b"1", b"7"])[0] == 503
-    assert sum(len(each.seen) for each in callees) == 2
+    assert sum(len(callee.seen) for callee in callees) == 2
 
 
 def test_a_long_retry_after_prevents_the_retry(scene: Scene) -> None:
@@ -256,7 +256,7 @@ def test_cancellations_eject_a_hung_instance(scene: Scene) -> None:
         request = face.request(scene.service, "/get", {}, None, None)
         task = face.loop.call_sync(lambda: asyncio.create_task(request))
         cancel = functools.partial(face.loop.call_sync, task.cancel)
-    wait_until(lambda: any(each.seen for each in callees))
+    wait_until(lambda: any(callee.seen for callee in callees))
     threading.Timer(2 * FAIR_ATTEMPT_S, cancel).start()
     wait_until(lambda: len(scene.governor.state().ejected) == 1)
 
@@ -503,8 +503,8 @@ def test_tls_verifies_the_services_name(
     papers = Papers(tmp_path)
     papers.replace(node_certificate(hosts=(service, "127.0.0.1")))
     callee = HttpCallee("secure", 200, papers.listening())
-    for each in (service, f"{service}-other"):
-        registry.register(each, host="127.0.0.1", port=callee.port)
+    for service_name in (service, f"{service}-other"):
+        registry.register(service_name, host="127.0.0.1", port=callee.port)
     trusted = str(papers.ca) if name == "requests" else ssl.create_default_context(cafile=papers.ca)
     face = FACES[name](registry, verify=trusted)
     breaker = "{open-when: {in-a-row: 1}, open-for: 100ms, probe: {http: /well, every: 100ms}}"
@@ -518,7 +518,7 @@ def test_tls_verifies_the_services_name(
         wait_until(lambda: len(governor_of(registry).target(service).instances) == 2)
         assert face.call(f"https://{service}")[0] == 500
         callee.mode = 200
-        wait_until(lambda: any(each.path == "/well" for each in callee.seen))
+        wait_until(lambda: any(observation.path == "/well" for observation in callee.seen))
         wait_until(lambda: not governor_of(registry).state().ejected)
     finally:
         face.close()
@@ -577,8 +577,12 @@ def test_a_declared_client_is_governed(scene: Scene) -> None:
     orders = Orders(scene.registry)
     assert (orders.once("tea"), scene.face.run(orders.again("tea"))) == ("no tea", "no tea")
     scene.face.run(orders.aclose())
-    assert [each.path for each in callee.seen] == ["/once/tea", "/again/tea", "/again/tea"]
-    routes = {each.route for each in scene.governor.counts.drain()}
+    assert [observation.path for observation in callee.seen] == [
+        "/once/tea",
+        "/again/tea",
+        "/again/tea",
+    ]
+    routes = {series.route for series in scene.governor.counts.drain()}
     assert routes == {"/once/{name}", "/again/{name}"}
 
 

@@ -66,8 +66,8 @@ def instrument(monkeypatch: pytest.MonkeyPatch) -> Iterator[Instrument]:
         return spans
 
     yield start
-    for each in started:
-        each.uninstrument()
+    for instrumentor in started:
+        instrumentor.uninstrument()
 
 
 def traceparent_of(span: Any) -> str:
@@ -92,12 +92,12 @@ def test_the_client_span_is_the_callees_parent(
     scene.governor.counts.span_sink = own_spans.append
     with ssgovern.lane("gray"):
         assert scene.call("/shop/get")[0] == 503
-    assert [each.headers["service-lane"] for each in callee.seen] == ["gray"] * 2
-    received = {each.headers["traceparent"] for each in callee.seen}
+    assert [observation.headers["service-lane"] for observation in callee.seen] == ["gray"] * 2
+    received = {observation.headers["traceparent"] for observation in callee.seen}
     wait_until(lambda: len(spans.get_finished_spans()) >= len(received))
     finished = spans.get_finished_spans()
     assert sorted(map(traceparent_of, finished)) == sorted(received)
-    assert {each.kind for each in finished} == {SpanKind.CLIENT}
+    assert {span.kind for span in finished} == {SpanKind.CLIENT}
     assert not own_spans
     if not scene.face.is_rpc:
         assert finished[0].attributes["http.url"] == f"http://{scene.service}/shop/get"
@@ -132,7 +132,7 @@ def test_a_cancelled_instrumented_rpc_is_no_answer(scene: Scene, instrument: Ins
     callees, loop = (scene.callee("a", "hang"), scene.callee("b", "hang")), scene.face.loop
     scene.rules(breaker="{open-when: {in-a-row: 1}}")
     rpc = loop.call_sync(lambda: get(b""))
-    wait_until(lambda: any(each.seen for each in callees))
+    wait_until(lambda: any(callee.seen for callee in callees))
     threading.Timer(2 * FAIR_ATTEMPT_S, loop.call_sync, [rpc.cancel]).start()
     wait_until(lambda: len(scene.governor.state().ejected) == 1)
 

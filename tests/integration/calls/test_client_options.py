@@ -133,7 +133,7 @@ def test_the_options_of_a_network_transport_apply(scene: Scene, name: str, tmp_p
         scene.face.call(f"https://{scene.service}-other")
     callee.mode = 500
     assert scene.face.call(f"https://{scene.service}")[0] == 500
-    wait_until(lambda: any(each.path == "/well" for each in callee.seen))
+    wait_until(lambda: any(observation.path == "/well" for observation in callee.seen))
 
 
 @pytest.mark.parametrize("name", HTTPX)
@@ -146,7 +146,7 @@ def test_limits_bound_the_connections_to_all_instances(scene: Scene, name: str) 
     with pytest.raises(library.PoolTimeout):
         scene.call(timeout=0.05)
     close()
-    assert sum(len(each.seen) for each in callees) == 1
+    assert sum(len(callee.seen) for callee in callees) == 1
     assert not scene.governor.state().ejected
     assert scene.call()[0] == 200
 
@@ -171,9 +171,9 @@ def test_hooks_and_auth_of_httpx_run_once_a_call(scene: Scene) -> None:
     client = scene.reopen("httpx-blocking", event_hooks=hooks, auth=("a", "b"), base_url=base_url)
     client.get("/get")
     assert events == [scene.service, 503]
-    assert [(each.path, each.headers["authorization"]) for each in callee.seen] == [
-        ("/v1/get", "Basic YTpi")
-    ] * 2
+    assert [
+        (observation.path, observation.headers["authorization"]) for observation in callee.seen
+    ] == [("/v1/get", "Basic YTpi")] * 2
 
 
 # --- requests ------------------------------------------------------------------------------
@@ -192,7 +192,7 @@ def test_the_retries_of_an_adapter_apply(scene: Scene, way: str) -> None:
         session.get_adapter("http://").max_retries = retry
     with pytest.raises(requests.exceptions.RetryError):
         scene.call()
-    assert ["traceparent" in each.headers for each in callee.seen] == [True] * 4
+    assert ["traceparent" in observation.headers for observation in callee.seen] == [True] * 4
 
 
 def test_a_mounted_adapter_sends_with_its_own_settings(scene: Scene, tmp_path: Path) -> None:
@@ -318,7 +318,7 @@ def test_interceptors_of_an_asynchronous_channel_run(scene: Scene) -> None:
     scene.reopen("grpc", interceptors=[Signing()])
     callee = scene.callee("a", 503)
     assert scene.call()[0] == 503
-    assert [each.headers["x-user"] for each in callee.seen] == ["7", "7"]
+    assert [observation.headers["x-user"] for observation in callee.seen] == ["7", "7"]
 
 
 @pytest.mark.parametrize("name", GRPC)

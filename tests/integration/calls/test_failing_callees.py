@@ -153,9 +153,9 @@ class Server:
     def signal_all(self, number: signal.Signals) -> None:
         if self.process.poll() is None:
             # `ss-govern run` starts its program in another process group.
-            for each in (self.process, *psutil.Process(self.process.pid).children()):
+            for process in (self.process, *psutil.Process(self.process.pid).children()):
                 with suppress(ProcessLookupError):
-                    os.killpg(each.pid, number)
+                    os.killpg(process.pid, number)
 
     def kill(self) -> None:
         self.signal_all(signal.SIGKILL)
@@ -196,11 +196,11 @@ class Load:
 
     async def until_called(self, *servers: Server) -> None:
         self.answered.clear()
-        await until(lambda: all(self.answered[each.port] >= 10 for each in servers), WAIT_S)
+        await until(lambda: all(self.answered[server.port] >= 10 for server in servers), WAIT_S)
 
 
 @pytest.mark.parametrize(
-    "name", [*SERVERS, *(pytest.param(each, marks=pytest.mark.long) for each in OTHER_SERVERS)]
+    "name", [*SERVERS, *(pytest.param(server, marks=pytest.mark.long) for server in OTHER_SERVERS)]
 )
 def test_no_call_fails_that_a_retry_may_repair(
     name: str,
@@ -227,7 +227,7 @@ def test_no_call_fails_that_a_retry_may_repair(
         first.process.terminate()
         await until(lambda: first.process.poll() is not None, WAIT_S)
         events = registry.events(service).events
-        drained = [each.address for each in events if each.kind in ("updated", "out_of_service")]
+        drained = [event.address for event in events if event.kind in ("updated", "out_of_service")]
         assert drained == [f"127.0.0.1:{first.port}"], events
         first.start()
         await load.until_called(first, second)

@@ -205,8 +205,8 @@ def test_a_limit_by_ip_tells_clients_behind_a_proxy_apart(
     governor_of().guard(service)
     wait_until(lambda: bool(governor_of().state().limits))
     statuses = [
-        client.get("/", headers={"x-forwarded-for": each}).status_code
-        for each in ("192.0.2.1", "192.0.2.2", "192.0.2.3, 192.0.2.1")
+        client.get("/", headers={"x-forwarded-for": forwarded_for}).status_code
+        for forwarded_for in ("192.0.2.1", "192.0.2.2", "192.0.2.3, 192.0.2.1")
     ]
     assert statuses == [200, 200, 429]
 
@@ -244,8 +244,8 @@ def test_a_body_that_django_reads_as_empty_is_reported_once() -> None:
         [sys.executable, "-c", CHUNKED], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stderr
-    warnings = [each for each in done.stderr.splitlines() if "without Content-Length" in each]
-    assert [each.split()[0] for each in warnings] == ["chunked"]
+    warnings = [line for line in done.stderr.splitlines() if "without Content-Length" in line]
+    assert [warning.split()[0] for warning in warnings] == ["chunked"]
 
 
 @pytest.mark.parametrize("interface", ["asgi", "wsgi"])

@@ -26,7 +26,7 @@ from ssgovern.sdk.calls.records.counts import REFUSED
 
 
 def in_use(registry: Registry) -> int:
-    return sum(each.in_use or 0 for each in governor_of(registry).state().limits)
+    return sum(limit.in_use or 0 for limit in governor_of(registry).state().limits)
 
 
 def test_a_failing_database_opens_a_breaker(registry: Registry, service: str) -> None:
@@ -57,8 +57,8 @@ def test_a_failing_database_opens_a_breaker(registry: Registry, service: str) ->
         pytest.fail("the block ran")
 
     counted: Counter[tuple[str, str, int]] = Counter()
-    for each in governor_of(registry).counts.drain():
-        counted[each.callee, each.route, each.status_class] += each.calls
+    for series in governor_of(registry).counts.drain():
+        counted[series.callee, series.route, series.status_class] += series.calls
     expected = {("query", 2): 1, ("query", 4): 3, ("query", 5): 2, ("query", REFUSED): 2}
     expected["another", 2] = 1
     assert counted == {(service, *key): calls for key, calls in expected.items()}
@@ -94,7 +94,9 @@ def test_tasks_share_one_guard_and_its_places(registry: Registry, service: str) 
 
     async def program() -> None:
         tasks = [asyncio.create_task(hold(number)) for number in range(4)]
-        await until(lambda: [each.waiting for each in governor_of(registry).state().limits] == [2])
+        await until(
+            lambda: [limit.waiting for limit in governor_of(registry).state().limits] == [2]
+        )
         assert len(entered) == 2
         tasks[entered[0]].cancel()
         await until(lambda: len(entered) == 3)

@@ -20,8 +20,8 @@ def test_only_http_1_to_an_instance_reconnects_after_a_second(
     with ExitStack() as stack:
         callees = {case: HttpCallee("a", 200) for case in ("usual", "ruled", "outside")}
         rpc = RpcCallee("a", 200)
-        for each in (*callees.values(), rpc):
-            stack.callback(each.stop)
+        for callee in (*callees.values(), rpc):
+            stack.callback(callee.stop)
         hosts = {case: f"{service}-{case}" for case in ("usual", "ruled")}
         for case, host in hosts.items():
             registry.register(host, host="127.0.0.1", port=callees[case].port)
@@ -47,7 +47,7 @@ def test_only_http_1_to_an_instance_reconnects_after_a_second(
             return bool(callees[case].connections - before)
 
         stream, calls = stream_of_http2(), [(name, case) for case in hosts for name in faces]
-        assert all(connects(*each) for each in calls)
+        assert all(connects(*call) for call in calls)
         time.sleep(_PAUSE_S)
-        assert {each for each in calls if connects(*each)} == {(name, "usual") for name in faces}
+        assert {call for call in calls if connects(*call)} == {(name, "usual") for name in faces}
         assert stream_of_http2() is stream

@@ -135,7 +135,7 @@ def test_explain_knows_outside_hosts(rules_node: NodeProcess) -> None:
         rules_node, "explain", "--to", "pay.example", "--rules", "-", "--live", "--json", text=limit
     )
     found = json.loads(done.stdout)
-    assert [(each["step"], each["rule"]) for each in found["steps"]] == [
+    assert [(step["step"], step["rule"]) for step in found["steps"]] == [
         ("switch", ""),
         ("limit", "pay.example.limit#1"),
         ("attempt", ""),
@@ -149,7 +149,9 @@ def test_a_misspelt_forward_is_named_by_each_interface(rules_node: NodeProcess) 
     text = "{kind: entry, service: edge, rules: [{forward: stok}]}"
     url = f"http://127.0.0.1:{rules_node.arguments[1]}/api/v1/namespaces/default/rules/default"
     answer = httpx.post(url, json={"content": text, "dry_run": True}, trust_env=False, timeout=60)
-    assert ["knows no instance of stok" in each for each in answer.json()["warnings"]] == [True]
+    assert ["knows no instance of stok" in warning for warning in answer.json()["warnings"]] == [
+        True
+    ]
     assert "did you mean stock?" in run(rules_node, "apply", "-", "--dry-run", text=text).stderr
 
 

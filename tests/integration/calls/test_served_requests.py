@@ -63,11 +63,15 @@ def limit(registry: Registry, service: str, rules: str) -> None:
 
 
 def counted(governor: Any) -> set[tuple[str, int]]:
-    return {(each.route, each.status_class) for each in governor.counts.drain() if each.side == 2}
+    return {
+        (series.route, series.status_class)
+        for series in governor.counts.drain()
+        if series.side == 2
+    }
 
 
 def in_use(governor: Any) -> int:
-    return sum(each.in_use or 0 for each in governor.state().limits)
+    return sum(usage.in_use or 0 for usage in governor.state().limits)
 
 
 def over(app: Any) -> httpx.AsyncClient:
@@ -77,7 +81,7 @@ def over(app: Any) -> httpx.AsyncClient:
 
 def assert_carried(stock: HttpCallee, service: str, paths: set[str], unbound: set[str]) -> None:
     """Calls at `paths` kept the context, and all but the `unbound` ones the deadline."""
-    assert {each.path[1:] for each in stock.seen} == paths
+    assert {observation.path[1:] for observation in stock.seen} == paths
     for seen in stock.seen:
         headers = seen.headers
         assert (headers["traceparent"][3:35], headers["ssg-caller"]) == (TRACE, service), seen
@@ -113,7 +117,7 @@ def test_the_context_reaches_every_kind_of_work(
     @api.get("/sync")
     def in_thread() -> StreamingResponse:
         blocking.get(url + "def")
-        return StreamingResponse(blocking.get(url + each).content for each in ["generator"])
+        return StreamingResponse(blocking.get(url + path).content for path in ["generator"])
 
     @api.websocket("/socket")
     async def socket(websocket: WebSocket) -> None:
@@ -263,7 +267,7 @@ def test_wsgi_applies_limits_context_and_counts(
     def user(name: str) -> Any:
         with ThreadPoolExecutor(1) as pool:
             pool.submit(ssgovern.carry(http.get), url + "executor")
-        return (http.get(url + each).content for each in ("first", "later"))
+        return (http.get(url + path).content for path in ("first", "later"))
 
     app.wsgi_app = ssgovern.wsgi.govern(app.wsgi_app, registry, service=service)
     governor = governor_of(registry)

@@ -80,7 +80,7 @@ class Site:
         wait_until(lambda: bool(condition()), lambda: (self.faults[:3], self.log()), seconds)
 
     def is_in_traffic(self) -> bool:
-        return any(each.available for each in self._listed.instances)
+        return any(instance.available for instance in self._listed.instances)
 
     def call(self) -> None:
         if not self.is_in_traffic():
@@ -117,7 +117,9 @@ class Site:
         caller.start()
         try:
             send(self.process.pid, signal.SIGTERM)
-            self.until(lambda: any(not each.available for each in self._listed.instances), 20.0)
+            self.until(
+                lambda: any(not instance.available for instance in self._listed.instances), 20.0
+            )
             self.until_gone()
         finally:
             done.set()
@@ -293,7 +295,7 @@ def test_uwsgi_drains_under_the_run_command(site: Site) -> None:
 def _sessions_of(site: Site, registry: ssgovern.blocking.Registry) -> int:
     """Count the site's sessions, without the test's own, which is named after its stock."""
     found = registry.sessions(client_name=site.service).sessions
-    return sum(each.client_name.partition(" ")[0] == site.service for each in found)
+    return sum(session.client_name.partition(" ")[0] == site.service for session in found)
 
 
 def test_runserver_registers_and_other_commands_do_not(

@@ -128,8 +128,8 @@ def start() -> Iterator[Callable[..., Running]]:
         return running[-1]
 
     yield launch
-    for one in running:
-        one.close()
+    for process in running:
+        process.close()
 
 
 @pytest.fixture
@@ -242,7 +242,7 @@ def test_several_items_are_released_as_one(node: Node, tmp_path: Path) -> None:
         (folder / name).write_text(text)
     files = [str(folder / "a.txt"), str(folder / "b.txt")]
     first = node.json("config", "release", "one", *files)
-    assert [(each["name"], each["version"]) for each in first["items"]] == [
+    assert [(item["name"], item["version"]) for item in first["items"]] == [
         ("a.txt", 1),
         ("b.txt", 1),
     ]
@@ -250,7 +250,7 @@ def test_several_items_are_released_as_one(node: Node, tmp_path: Path) -> None:
     (folder / "b.txt").unlink()
     apply = ("config", "apply", str(folder), "--prune", "--as-release", "two")
     assert node.run(*apply).returncode == 0
-    assert [each["name"] for each in node.json("config", "list")["items"]] == ["a.txt"]
+    assert [item["name"] for item in node.json("config", "list")["items"]] == ["a.txt"]
     shown = node.run("config", "release", "two").stdout
     assert "deleted" in shown
     assert node.run("config", "release", "three", "--roll-back", "two").returncode == 0
@@ -542,7 +542,7 @@ def test_shared_options_may_come_first_and_services_has_list(
 
     def names(*words: str) -> list[str]:
         done = run("-s", node.address, "--json", "services", *words)
-        return [each["service"] for each in json.loads(done.stdout)["services"]]
+        return [service["service"] for service in json.loads(done.stdout)["services"]]
 
     assert names("list") == names() == ["listings", "orders"]
     assert names("list", "list") == names("lis") == ["listings"]
@@ -569,7 +569,7 @@ def test_a_shell_completes_services_and_items(
             text=True,
             check=True,
         )
-        return [each.removeprefix("plain,") for each in done.stdout.split()]
+        return [part.removeprefix("plain,") for part in done.stdout.split()]
 
     assert completed("roll") == ["rollout"]
     assert completed(f"-s {node.address} rollout start -n prod or") == ["orders"]

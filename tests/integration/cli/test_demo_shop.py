@@ -44,7 +44,7 @@ def test_the_shop_tells_its_story_and_leaves_no_process(tmp_path: Path) -> None:
             assert story.count("With the rule") == 4, story
             claims = "Behind the gateway", "Detected", "Cause found", "Undone", "Rolled back"
             of_sagas = "Compensated", "Still consistent"
-            assert all(f"  {each}: " in story for each in (*claims, *of_sagas)), story
+            assert all(f"  {heading}: " in story for heading in (*claims, *of_sagas)), story
             assert story.index("/telemetry") < story.index("2. A gateway")
             check_links(story)
             children = psutil.Process(demo.pid).children(recursive=True)

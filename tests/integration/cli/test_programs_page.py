@@ -32,8 +32,8 @@ def blocks(page: str) -> list[tuple[str, str]]:
 def block(kind: str, holds: str) -> str:
     [found] = [
         text
-        for each, text in blocks("en/guides/services/python-servers.md")
-        if each == kind and holds in text
+        for language, text in blocks("en/guides/services/python-servers.md")
+        if language == kind and holds in text
     ]
     return found
 
@@ -71,7 +71,9 @@ def running(
 
 def takes_calls(node: NodeProcess, port: int) -> bool:
     with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
-        return [(each.port, each.available) for each in registry.get("payments")] == [(port, True)]
+        return [(instance.port, instance.available) for instance in registry.get("payments")] == [
+            (port, True)
+        ]
 
 
 def test_both_languages_show_the_same() -> None:

@@ -122,7 +122,7 @@ def test_a_rolling_restart_loses_no_call(node: NodeProcess, server: str) -> None
 def instances(node: NodeProcess) -> dict[str, str]:
     """Return the status of each instance of `web`."""
     with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
-        return {each.id: each.status.name for each in registry.get("web")}
+        return {instance.id: instance.status.name for instance in registry.get("web")}
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux to signal the owner of a pipe")
@@ -256,7 +256,7 @@ def test_a_disabled_instance_is_not_said_to_take_calls(node: NodeProcess) -> Non
     run = Run(node, port, sys.executable, *SERVERS["http.server"].format(port=port).split()).start()
     wait_until(lambda: "takes calls" in run.said(), run.said)
     with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
-        [instance] = [each for each in registry.get("web") if each.port == port]
+        [instance] = [member for member in registry.get("web") if member.port == port]
     done = run_forked("drain", "web", instance.id, "--server", node.address)
     assert done.returncode == 0, done.stderr
     run.ended(signal.SIGTERM)

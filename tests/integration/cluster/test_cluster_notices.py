@@ -41,8 +41,12 @@ def test_a_webhook_hears_of_a_killed_collector_a_missed_backup_and_a_killed_cont
             return done.stdout + done.stderr
 
         def heard(check: str) -> list[tuple[str, list[int]]]:
-            notices = [each for post in hook.posts for each in post.document["notices"]]
-            return [(each["change"], each["nodes"]) for each in notices if each["check"] == check]
+            notices = [notice for post in hook.posts for notice in post.document["notices"]]
+            return [
+                (notice["change"], notice["nodes"])
+                for notice in notices
+                if notice["check"] == check
+            ]
 
         def until_heard(check: str, change: str, *nodes: int) -> None:
             texts = lambda: [post.document["text"] for post in hook.posts]  # noqa: E731
@@ -77,5 +81,5 @@ def test_a_webhook_hears_of_a_killed_collector_a_missed_backup_and_a_killed_cont
         assert "ops accepted the message from node" in run("alarms", "test", "ops")
     for node in cluster.nodes.values():
         assert "Traceback" not in node.said()
-        stored = [each.read_bytes() for each in node.data_dir.rglob("*") if each.is_file()]
-        assert not any(b"hush" in each for each in (*stored, node.said().encode()))
+        stored = [path.read_bytes() for path in node.data_dir.rglob("*") if path.is_file()]
+        assert not any(b"hush" in content for content in (*stored, node.said().encode()))

@@ -225,7 +225,9 @@ async def unreachable(
         stdout=asyncio.subprocess.PIPE,
     )
     findings = json.loads((await doctor.communicate())[0])["findings"]
-    return [(each["nodes"], each["remedy"]) for each in findings if each["check"] == check]
+    return [
+        (finding["nodes"], finding["remedy"]) for finding in findings if finding["check"] == check
+    ]
 
 
 @needs_nft

@@ -457,7 +457,8 @@ def test_something_else_at_the_address_of_a_node(home: Home) -> None:
         silent = await asyncio.start_server(lambda _reader, writer: held.append(writer), *at(node))
         async with home.cluster.connect(timeout=20.0) as registry:
             status = await until_status(
-                registry, lambda status: sum(each.live for each in status.nodes) == 2
+                registry,
+                lambda status: sum(cluster_node.live for cluster_node in status.nodes) == 2,
             )
             assert not status.shards_unavailable
             for number in range(SERVICES):

@@ -62,7 +62,9 @@ def test_a_bundle_holds_no_planted_secret_and_needs_an_admin(tmp_path: Path) -> 
     finally:
         node.kill()
     text = (tmp_path / "ss-govern-bundle.json").read_text()
-    assert [each for each in ("hush", key, admin, reader, "fingerprint") if each in text] == []
+    assert [
+        secret for secret in ("hush", key, admin, reader, "fingerprint") if secret in text
+    ] == []
     facts = json.loads(text)["nodes"][0]["facts"]
     assert facts["settings"]["config.keys"] == "(withheld)"
     assert any("keeping the previous keys" in line for line in facts["warnings"])
@@ -131,7 +133,7 @@ def test_a_program_with_an_expired_token_is_a_fault(tmp_path: Path) -> None:
         # The node rejects a token that expires while the command is still connecting.
         create = "access", "tokens", "create", "--role", "reader", "--json", "--expires"
         attempts = (run(*create, f"{seconds}s") for seconds in (1, 2, 4, 8, 16))
-        created = next(each for each in attempts if "expired already" not in each.stderr)
+        created = next(process for process in attempts if "expired already" not in process.stderr)
         token = json.loads(created.stdout)["token"]
         wait_until(lambda: "has expired" in run("status", token=token).stderr)
         shown = run("doctor", "--json")

@@ -51,7 +51,7 @@ def is_listening(machine: NodeProcess, number: int) -> bool:
 
 async def check_all_there(registry: ssgovern.Registry) -> None:
     for service in SERVICES:
-        assert [each.port for each in await registry.get(service)] == [8080]
+        assert [instance.port for instance in await registry.get(service)] == [8080]
 
 
 def test_a_machine_grows_survives_kills_and_shrinks_without_losing_a_write(
@@ -135,9 +135,9 @@ def test_all_processes_share_the_ports_whose_clients_stay(
             number
             for number in (0, 1)
             if any(
-                (each.laddr.port, each.status) == (port, status)
+                (connection.laddr.port, connection.status) == (port, status)
                 for pid in pids_of(machine, number)
-                for each in psutil.Process(pid).net_connections("tcp")
+                for connection in psutil.Process(pid).net_connections("tcp")
             )
         ]
 
@@ -148,7 +148,7 @@ def test_all_processes_share_the_ports_whose_clients_stay(
             AsyncExitStack() as stack,
         ):
             await until_status(registry, is_whole(2))
-            await until(lambda: all(processes_at(each, "LISTEN") == [0, 1] for each in shared), 60)
+            await until(lambda: all(processes_at(port, "LISTEN") == [0, 1] for port in shared), 60)
             for number in range(30):
                 connection = await NacosConnection.open(("127.0.0.1", nacos), b"naming")
                 stack.callback(connection.close)
@@ -157,7 +157,7 @@ def test_all_processes_share_the_ports_whose_clients_stay(
                 stack.callback(session.abort)
                 await session.ask(provider_of(0, number))
             assert len(await registry.get("orders")) == 30
-            assert [processes_at(each, "ESTABLISHED") for each in shared] == [[0, 1], [0, 1]]
+            assert [processes_at(port, "ESTABLISHED") for port in shared] == [[0, 1], [0, 1]]
             assert processes_at(nacos, "LISTEN") == [0]
 
     machine.start()

@@ -64,7 +64,7 @@ def test_a_cluster_upgrades_from_the_previous_release(tmp_path: Path) -> None:
             assert published == list(range(1, len(published) + 1))
             kept = await registry.configuration.get("count.json")
             assert kept.version - published[-1] in (0, 1), "only the cancelled one is unknown"
-            assert [each.healthy for each in await registry.get("veteran")] == [True]
+            assert [instance.healthy for instance in await registry.get("veteran")] == [True]
         shown = await asyncio.to_thread(run_forked, "rules", "show", "veteran.call", env=env)
         assert "1234ms" in shown.stdout, shown.stderr
 

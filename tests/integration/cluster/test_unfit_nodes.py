@@ -133,5 +133,5 @@ def test_secrets_pass_through_a_port_and_return_from_a_backup(
     assert "the backup has no items in other" in run(f"{copy} -n other")
     assert "hush" not in run(f"{copy} --keys-file keys")
     restored = [items.get(name, group="shop") for name in names]
-    assert {(each.content, each.secret) for each in restored} == {(b"hush", True)}
+    assert {(version.content, version.secret) for version in restored} == {(b"hush", True)}
     assert items.get("plain.yaml").content == b"a: 1"

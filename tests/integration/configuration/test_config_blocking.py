@@ -34,8 +34,8 @@ def test_a_blocking_program_has_variables_profiles_and_coroutine_listeners(tmp_p
                 await asyncio.sleep(0)
                 calls.put(change)
 
-            for each in (item, layers, prefix):
-                each.on_change(listener)
+            for config in (item, layers, prefix):
+                config.on_change(listener)
             registry.configuration.publish("app.yaml", TEXT)
             received = [calls.get(timeout=60.0) for _ in range(3)]
             assert received.count(({"size": 0}, {"size": 7})) == 2

@@ -51,8 +51,10 @@ def test_killed_nodes_lose_no_version_and_no_follower(three: Cluster) -> None:
                 while followed.value != len(publishing.published):
                     await followed.changed()
             told = await other.configuration.history(NAME)
-            assert [each.version for each in told] == list(range(65, 0, -1))
-            texts = [(await other.configuration.get(NAME, each.version)).text for each in told]
+            assert [version.version for version in told] == list(range(65, 0, -1))
+            texts = [
+                (await other.configuration.get(NAME, version.version)).text for version in told
+            ]
             assert texts[::-1] == publishing.published
 
     asyncio.run(program())
@@ -82,7 +84,7 @@ def test_killed_nodes_tear_no_release(three: Cluster) -> None:
             async with asyncio.timeout(10.0):
                 while followed.values != dict.fromkeys(names, number):
                     await followed.changed()
-            assert [each for each in seen if len(each) != 1] == []
+            assert [versions for versions in seen if len(versions) != 1] == []
             assert len(seen) > 5
 
     asyncio.run(program())

@@ -41,7 +41,7 @@ class Company:
         self.run("config", "publish", "-", "--as", name, "-n", namespace, *more, typed=text)
 
     def token(self, role: str, *grants: str) -> str:
-        self.run("access", "roles", "set", role, *(f"--grant={each}" for each in grants))
+        self.run("access", "roles", "set", role, *(f"--grant={grant}" for grant in grants))
         made = self.run("access", "tokens", "create", "--role", role, "--json")
         return str(json.loads(made.stdout)["token"])
 
@@ -99,7 +99,7 @@ def test_only_an_admin_names_and_no_name_is_an_id(company: Company) -> None:
     reader = company.token("prod-reader", f"{PROD} * read,config-read")
     listed = json.loads(run("namespaces", "list", "--json", token=reader).stdout)["namespaces"]
     named = {"id": PROD, "name": "prod", "description": "杭州", "production": True}
-    assert [each for each in listed if each["id"] != "default"] == [named]
+    assert [namespace for namespace in listed if namespace["id"] != "default"] == [named]
 
 
 def test_rights_and_alarms_for_an_empty_namespace_are_named(company: Company) -> None:
@@ -191,7 +191,7 @@ def test_what_a_caller_may_not_read_is_unknown_and_secrets_stay_secret(company: 
     rights = f"{TEST} * config-read,config-read-secret", f"{PROD} db.yaml config-read"
     found = run("config", "compare", *where, "--json", token=company.token("half", *rights), code=1)
     items = json.loads(found.stdout)["items"]
-    assert [(each["status"], each["missing"]) for each in items] == [("unknown", [])] * 2
+    assert [(item["status"], item["missing"]) for item in items] == [("unknown", [])] * 2
     assert "config-read-secret" in items[0]["problem"]
     said = [
         run("config", "compare", *where, code=1),
@@ -200,6 +200,6 @@ def test_what_a_caller_may_not_read_is_unknown_and_secrets_stay_secret(company: 
         run("config", "history", "db.yaml", "-n", PROD, "-g", "vault"),
     ]
     assert "missing in prod: b = ******" in said[0].stdout
-    assert not any("hush" in each.stdout + each.stderr for each in said)
+    assert not any("hush" in process.stdout + process.stderr for process in said)
     after = json.loads(run("config", "get", "db.yaml", "-n", PROD, "-g", "vault", "--json").stdout)
     assert (after["secret"], after["content"]) == (True, "a: hush3\nb: hush2")

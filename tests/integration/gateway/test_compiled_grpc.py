@@ -60,8 +60,8 @@ def served() -> Iterator[Served]:
 def callees() -> Iterator[list[RpcCallee]]:
     started = [RpcCallee(name, 200) for name in "abcd"]
     yield started
-    for each in started:
-        each.stop()
+    for callee in started:
+        callee.stop()
 
 
 @pytest.fixture
@@ -136,7 +136,7 @@ def test_random_calls_reach_the_instances_that_the_reference_names(
                 method="POST", path=f"/{rpc}", rpc=rpc, caller="web", lane=lane, headers=headers
             )
             wanted = decide(rules, "orders", request, instances)
-            names = {each.id for each in wanted.ways[0].instances} or {"UNAVAILABLE"}
+            names = {instance.id for instance in wanted.ways[0].instances} or {"UNAVAILABLE"}
             answer = call(rpc, **headers, baggage=f"a=1,ssg.lane={lane}")
             assert answer in ({"PERMISSION_DENIED"} if wanted.switch else names), (request, wanted)
             checked[answer] += 1
@@ -156,9 +156,9 @@ def test_splits_weights_and_zones_decide_the_shares(dial: Dial, callees: list[Rp
 
 def test_a_hash_keeps_each_key_on_one_instance(dial: Dial, callees: list[RpcCallee]) -> None:
     rules = rules_of(call="[{balance: {by: hash, key: 'header:user'}}]")
-    call = dial(rules, [instance_of(each) for each in callees])
+    call = dial(rules, [instance_of(callee) for callee in callees])
     owners = [{call(user=str(user)) for _ in range(3)} for user in range(20)]
-    assert {len(each) for each in owners} == {1}
+    assert {len(owner) for owner in owners} == {1}
     assert len(set.union(*owners)) > 1
 
 
@@ -197,13 +197,13 @@ def test_only_named_methods_are_retried(dial: Dial, callees: list[RpcCallee]) ->
     calls = "[{match: {rpc: a.B/Get}, retry: {attempts: 3}}, {retry: {attempts: 3}}]"
     call = dial(rules_of(call=calls), [instance_of(bad)])
     assert {call("a.B/Get"), call("a.B/Put")} == {"UNAVAILABLE"}
-    assert Counter(each.path for each in bad.seen) == {"/a.B/Get": 3, "/a.B/Put": 1}
+    assert Counter(observation.path for observation in bad.seen) == {"/a.B/Get": 3, "/a.B/Put": 1}
 
 
 def test_a_failing_instance_is_ejected_by_ratio(dial: Dial, callees: list[RpcCallee]) -> None:
     callees[0].mode = 500
     rules = rules_of(breaker="[{open-when: {of-at-least: 2, within: 1s}, open-for: 60s}]")
-    call = dial(rules, [instance_of(each) for each in callees[:2]])
+    call = dial(rules, [instance_of(callee) for callee in callees[:2]])
     wait_until(lambda: call() == "INTERNAL")
     wait_until(lambda: {call() for _ in range(30)} == {"b"})
 

@@ -150,5 +150,5 @@ def test_a_limit_on_concurrency_holds_for_its_matches(proxy: Proxied, callee: Ht
         callee.mode = 200
         assert [proxy.call(path).status for path in ("/slow", "/")] == [429, 200]
         callee.go.set()
-        assert [each.result().status for each in held] == [200, 200]
+        assert [future.result().status for future in held] == [200, 200]
     assert proxy.call("/slow").status == 200

@@ -74,8 +74,8 @@ def proxy(running: Proxied) -> Proxied:
 def callees() -> Iterator[list[HttpCallee]]:
     started = [HttpCallee(name, 200) for name in "abcde"]
     yield started
-    for each in started:
-        each.stop()
+    for callee in started:
+        callee.stop()
 
 
 def two_versions(callees: list[HttpCallee]) -> list[Any]:
@@ -135,7 +135,7 @@ def draw_request(rng: Random) -> tuple[PlainRequest, str, dict[str, str]]:
 def test_random_requests_reach_the_instances_that_the_reference_names(
     proxy: Proxied, callees: list[HttpCallee], seed: int
 ) -> None:
-    rng, by_name = Random(seed), {each.name: each for each in callees}
+    rng, by_name = Random(seed), {service.name: service for service in callees}
     identity = (GATEWAY, SIDECAR)[seed % 2]
     proxy.become(identity)
     checked = Counter[str]()
@@ -160,7 +160,9 @@ def test_random_requests_reach_the_instances_that_the_reference_names(
                 checked["switched"] += 1
                 continue
             ports = ports_of(compiled, answer.headers["x-cluster"])
-            assert ports in [{each.port for each in way.instances} for way in wanted.ways], story
+            assert ports in [
+                {instance.port for instance in way.instances} for way in wanted.ways
+            ], story
             checked["reached" if ports else "failed"] += 1
             if ports:
                 callee = by_name[answer.text]
@@ -180,7 +182,7 @@ def test_an_entry_s_routes_match_as_the_reference_says(proxy: Proxied) -> None:
     fields = {name: FIELDS[name] for name in ("method", "rpc", "headers")} | {"path": PATHS[:-1]}
     drawn = [{"path": "/a", "query": {"k": ["a*", "7"]}, "cookies": {"team": "a*"}}]
     drawn += [{"any": [{**draw_match(rng, fields), "headers": {"n": str(n)}}]} for n in range(30)]
-    matches = [each.match for each in rules_of(route=[{"match": m} for m in drawn]).routes]
+    matches = [route.match for route in rules_of(route=[{"match": m} for m in drawn]).routes]
     routes = [
         {"match": way, "direct_response": {"status": 200}, "response_headers_to_add": [told]}
         for number, match in enumerate(matches)
@@ -195,7 +197,7 @@ def test_an_entry_s_routes_match_as_the_reference_says(proxy: Proxied) -> None:
     for _ in range(400):
         request, target, headers = draw_request(rng)
         headers["n"] = request.headers["n"] = str(rng.randrange(30))
-        wanted = next((str(n) for n, each in enumerate(matches) if holds(each, request)), None)
+        wanted = next((str(n) for n, match in enumerate(matches) if holds(match, request)), None)
         answer = proxy.call(target, headers | {PATH_HEADER: request.path}, request.method)
         assert answer.headers["x-entry"] == wanted, request
 
@@ -276,7 +278,10 @@ def test_an_inbound_listener_puts_requests_into_lanes(
     proxy.load(NO_RULES, [instance_of(callees[0])], own)
     proxy.call(headers={"ssg-caller": quote("前台")})
     proxy.call(headers={"ssg-caller": "other"})
-    assert [each.headers.get("baggage") for each in callees[0].seen] == ["ssg.lane=gray", None]
+    assert [observation.headers.get("baggage") for observation in callees[0].seen] == [
+        "ssg.lane=gray",
+        None,
+    ]
 
 
 def test_envoy_accepts_the_extremes_of_the_language(proxy: Proxied) -> None:
@@ -285,7 +290,7 @@ def test_envoy_accepts_the_extremes_of_the_language(proxy: Proxied) -> None:
     answer = {"status": 599, "headers": {"host": "a", "empty": ""}, "body": "张\0" * 6000}
     rules = rules_of(
         switch=[{"name": "off", "on": True, "match": {"headers": {"a": odd}}, "answer": answer}],
-        route=[{"match": {"query": {"a b": each}}, "to": {"a": "b"}} for each in odd],
+        route=[{"match": {"query": {"a b": value}}, "to": {"a": "b"}} for value in odd],
         call="""[{match: {method: PUT}, timeout: 0.001ms, retry: {backoff: 0s, budget: 100%},
                   connections: {max: 1, idle: 0s}, balance: {warmup: 1ms}},
                  {timeout: 999999d, retry: {backoff: 999999d, attempts: 10}}]""",
@@ -336,7 +341,7 @@ def test_a_retry_goes_to_an_instance_that_was_not_tried(
     for bad in callees[1:]:
         bad.mode = 503
     rules = rules_of(call="[{retry: {attempts: 5, backoff: 0s}}]", breaker=NEVER_EJECT)
-    proxy.load(rules, [instance_of(each) for each in callees])
+    proxy.load(rules, [instance_of(callee) for callee in callees])
     assert set(proxy.statuses(200)) == {200}
 
 
@@ -436,9 +441,9 @@ def test_weights_and_zones_decide_the_shares(
 
 def test_a_hash_keeps_each_key_on_one_instance(proxy: Proxied, callees: list[HttpCallee]) -> None:
     rules = rules_of(call="[{balance: {by: hash, key: 'query:user'}}]")
-    proxy.load(rules, [instance_of(each) for each in callees])
+    proxy.load(rules, [instance_of(callee) for callee in callees])
     owners = [{proxy.call(f"/?user={user}&n={n}").text for n in range(3)} for user in range(20)]
-    assert {len(each) for each in owners} == {1}
+    assert {len(owner) for owner in owners} == {1}
     assert len(set.union(*owners)) > 1
 
 
@@ -455,7 +460,7 @@ def test_least_loaded_avoids_a_busy_instance_and_connections_are_bounded(
         wait_until(lambda: len(busy.seen) == 2)
         busy.mode = 200
         busy.go.set()
-        assert {each.result().status for each in held} == {200}
+        assert {future.result().status for future in held} == {200}
         assert len(busy.connections) == 2
 
         busy.mode = "hang"
@@ -489,9 +494,9 @@ def test_a_failing_instance_is_ejected_and_stays_so_when_instances_change(
 ) -> None:
     callees[0].mode = 500
     rules = rules_of(breaker=f"[{{open-when: {when}, open-for: 60s}}]")
-    before = proxy.load(rules, [instance_of(each) for each in callees[:2]])
+    before = proxy.load(rules, [instance_of(callee) for callee in callees[:2]])
     wait_until(lambda: set(proxy.statuses(30)) == {200})
-    after = proxy.load(rules, [instance_of(each) for each in callees[:3]])
+    after = proxy.load(rules, [instance_of(callee) for callee in callees[:3]])
     assert (after.host, after.clusters) == (before.host, before.clusters)
     assert {proxy.call().text for _ in range(40)} == {"b", "c"}
 
@@ -516,7 +521,7 @@ def test_a_marked_failure_ejects_and_is_retried_only_if_a_rule_says_so(
     proxy.load(retrying, [instance_of(marking), instance_of(good)])
     assert {proxy.call().text for _ in range(20)} == {good.name}
     counting = rules_of(breaker=breaker % counted_with)
-    proxy.load(counting, [instance_of(each) for each in callees[:3]])
+    proxy.load(counting, [instance_of(callee) for callee in callees[:3]])
     wait_until(lambda: {proxy.call().text for _ in range(40)} == {good.name})
 
 
@@ -526,6 +531,6 @@ def test_statistics_name_service_route_and_version(
     rules = rules_of(route="[{match: {path: '/counted/{id}'}, to: {version: v2}}]")
     compiled = proxy.load(rules, two_versions(callees))
     proxy.statuses(3, "/counted/7")
-    [prefix] = [name for name, each in compiled.series.items() if each.route]
+    [prefix] = [name for name, series in compiled.series.items() if series.route]
     assert compiled.series[prefix] == ("orders", "/counted/{id}", "", "v2", "")
     assert f"vhost.orders.route.{prefix}.upstream_rq_200: 3" in proxy.envoy.admin("/stats")

@@ -70,7 +70,7 @@ def test_a_key_names_its_consumer_and_goes_no_further(gateway: Gateway) -> None:
 ---
 {{kind: limit, service: orders, rules: [{{at: gateway, match: {{path: /few}}, rate: 1/h,
   by: "header:ssg-consumer"}}]}}"""
-    lengths = {f"c{each}": "k" * each for each in (1, 55, 56, 63, 64, 119, 120, 512)}
+    lengths = {f"c{length}": "k" * length for length in (1, 55, 56, 63, 64, 119, 120, 512)}
     gateway.load(entries + consumers(ann="secret-a", bob="secret-b", **lengths))
     for name, key in lengths.items():
         assert gateway.call("/all/", {"x-api-key": key}).seen["ssg-consumer"] == name
@@ -86,13 +86,13 @@ def test_a_key_names_its_consumer_and_goes_no_further(gateway: Gateway) -> None:
     for headers in ({}, {"x-api-key": ""}, {"x-api-key": "secret"}, {"ssg-consumer": "ann"}):
         assert gateway.status("/all/?key=secret-a", headers) == 401
     assert gateway.status("/ann?key=secret-b") == 403
-    limited = [gateway.status("/all/few", {"x-api-key": f"secret-{each}"}) for each in "aab"]
+    limited = [gateway.status("/all/few", {"x-api-key": f"secret-{letter}"}) for letter in "aab"]
     assert limited == [200, 429, 200]
 
     wait_until(lambda: gateway.log.read_text().count("/all/few") == 3)
     assert "secret" not in gateway.log.read_text()
     lines = map(json.loads, gateway.log.read_text().splitlines())
-    [line] = [each for each in lines if each["path"] == "/all/logged"]
+    [line] = [entry for entry in lines if entry["path"] == "/all/logged"]
     assert (line["consumer"], line["status"], line["client"]) == ("ann", 200, "127.0.0.1")
     assert line["entry"] == "gateway.entry#%E8%AE%A2%E5%8D%95"
 
@@ -142,8 +142,8 @@ def test_an_audience_is_compared_exactly(gateway: Gateway) -> None:
         (200, ("shop", "https://api.test/", ["shop/", "shop"])),
         (403, ("https://shop", "shop/", "http://api.test/", "https://api.test", ["a", "api.test"])),
     ):
-        for each in audiences:
-            assert gateway.status("/", bearer(aud=each, sub="shop")) == status, each
+        for audience in audiences:
+            assert gateway.status("/", bearer(aud=audience, sub="shop")) == status, audience
 
 
 def test_a_claim_arrives_with_its_exact_value_or_not_at_all(gateway: Gateway) -> None:
@@ -167,13 +167,15 @@ def test_a_claim_arrives_with_its_exact_value_or_not_at_all(gateway: Gateway) ->
         f'"x": {{"uid": 1}}, "y": "\\"uid\\": 2", "\\u0075id" : {user},'
         f' "org": {{"a": [{{}}], "id": {user + 1}}}, "https://shop.test/role": "clerk"'
     ).seen
-    found = [seen.get(each) for each in ("ssg-consumer", "x-inner", "x-url", "x-a", "ssg-payload")]
+    found = [
+        seen.get(header) for header in ("ssg-consumer", "x-inner", "x-url", "x-a", "ssg-payload")
+    ]
     assert found == [str(user), str(user + 1), "clerk", None, None]
     spelled = {"1.7E1": "17", "0.0": "0", "1.5": "1.500000", "null": None, '""': None}
     same = (f"-{user}", "-5", str(2**70), "0.1234567", "123456789012.1", "1.5e300", "false")
     spelled |= {text: text for text in same}
     for text in ("张三 é😀", 'a"b\\u0041/', "17", "x" * 5_000):
-        spelled |= {json.dumps(text, ensure_ascii=each): text for each in (True, False)}
+        spelled |= {json.dumps(text, ensure_ascii=is_ascii): text for is_ascii in (True, False)}
     for text, wanted in spelled.items():
         assert call(f'"uid": 17, "a": {text}').seen.get("x-a") == wanted, text
     for value in (["a b", "c"], [user, {"b": "]"}], {"id": user}, []):
@@ -203,12 +205,12 @@ def test_key_sets_come_from_an_issuer_or_a_file(gateway: Gateway) -> None:
     watch(watcher, lambda: watcher.is_settled)
     gateway.credentials = watcher.current
     problems = gateway.load(text)
-    assert [each.partition(" answers 503: ")[0][-1] for each in problems] == ["3", "4"]
+    assert [problem.partition(" answers 503: ")[0][-1] for problem in problems] == ["3", "4"]
     assert "secret" not in str(problems)
     assert gateway.call("/a", bearer(iss=issuer, sub="ann")).seen["ssg-consumer"] == "ann"
     assert gateway.call("/b", bearer("HS256", id=17)).seen["ssg-consumer"] == "17"
     assert gateway.status("/a", bearer("HS256", iss=issuer, sub="ann")) == 401
-    assert [gateway.status(each) for each in ("/c", "/d", "/e")] == [503, 503, 200]
+    assert [gateway.status(url_path) for url_path in ("/c", "/d", "/e")] == [503, 503, 200]
 
     gateway.credentials = Credentials()
     assert len(gateway.load(text)) == 4
@@ -248,7 +250,7 @@ def test_a_service_that_is_asked_decides(gateway: Gateway) -> None:
     refusal = gateway.call("/a", {"x-verdict": "302"})
     assert (refusal.status, refusal.headers["location"], refusal.body) == (302, "/login", b"no")
     assert [gateway.status("/a", {"x-verdict": e}) for e in ("403", "500")] == [403, 503]
-    assert [gateway.status(each, sent) for each in ("/away", "/unknown")] == [503, 503]
+    assert [gateway.status(url_path, sent) for url_path in ("/away", "/unknown")] == [503, 503]
     assert set(gateway.received) == {"/check"}
 
 
@@ -275,7 +277,7 @@ def test_an_entry_that_cannot_be_read_or_compiled_answers_503(gateway: Gateway) 
     assert document is not None
     [problem] = gateway.load([document])
     assert "passkey" in problem
-    assert [gateway.status(each) for each in ("/a/1", "/A/1", "/b")] == [503, 400, 200]
+    assert [gateway.status(url_path) for url_path in ("/a/1", "/A/1", "/b")] == [503, 400, 200]
 
     guarded, opened = (document := check_text(text).document).rules
     unfit = replace(guarded, match=replace(guarded.match, caller=("web",)))
@@ -336,9 +338,11 @@ rules:
         "http://shop.test/admin/a",
         "http://shop.test:80//admin/a",
     ]
-    passed = [each for each in paths if gateway.status(each, {"host": "shop.test"}) == 200]
+    passed = [
+        url_path for url_path in paths if gateway.status(url_path, {"host": "shop.test"}) == 200
+    ]
     hosts = "SHOP.test shop.test:80 shop.test. shop.test.:80 shop.test: a@shop.test shop.test:x"
-    passed += [each for each in hosts.split() if gateway.status("/me", {"host": each}) == 200]
+    passed += [part for part in hosts.split() if gateway.status("/me", {"host": part}) == 200]
     passed += ["HEAD"] * (gateway.status("/users/1/card", {"host": "shop.test"}, "HEAD") == 200)
     assert (passed, gateway.received) == ([], [])
     plain = ["/open/a%20b", "/menu", "/a.css?b=c;d", "/users/1"]
@@ -346,9 +350,11 @@ rules:
         assert gateway.call(path, {"host": "shop.test"}).seen["path"] == path
 
     rules = rules_for("gateway", documents_of(text), 0)
-    for path in (each for each in (*paths, *plain) if "#" not in each and each[0] == "/"):
+    for path in (
+        url_path for url_path in (*paths, *plain) if "#" not in url_path and url_path[0] == "/"
+    ):
         entrance = explain_entry(rules, "gateway", "shop.test", request_from(path=path))
-        told = " ".join(each.outcome for each in entrance.explanation.steps)
+        told = " ".join(step.outcome for step in entrance.explanation.steps)
         status = re.search("(?:answers|others get) ([0-9]+)|$", told)[1] or "200"
         assert gateway.status(path, {"host": "shop.test"}) == int(status), path
 
@@ -383,6 +389,10 @@ def test_odd_paths_reach_only_an_entry_that_every_reading_fits(gateway: Gateway)
         assert ("answers 400" in told.result) == (status == 400), path
 
     gateway.load(f"{HEAD}- {{forward: web}}")
-    assert [gateway.status(each) for each in ("/a%2Fb", "/a%5cb", "/a;b")] == [400, 400, 200]
+    assert [gateway.status(url_path) for url_path in ("/a%2Fb", "/a%5cb", "/a;b")] == [
+        400,
+        400,
+        200,
+    ]
     with pytest.raises(InvalidArgumentError, match=r"such as /files/\*"):
         check_text(f"{HEAD}- {{match: {{path: '*.css'}}, forward: web, odd-paths: true}}")

@@ -51,10 +51,10 @@ def register(site: Site, stack: ExitStack, service: str, *versions: str) -> list
     """Start an instance of each version, which answers with its version."""
     callees = [HttpCallee(version, 200) for version in versions]
     registry = stack.enter_context(ssgovern.blocking.connect(site.node.address))
-    for each in callees:
-        stack.callback(each.stop)
-        host = "localhost" if each.name == "v2" else "127.0.0.1"
-        registry.register(service, host=host, port=each.port, version=each.name)
+    for callee in callees:
+        stack.callback(callee.stop)
+        host = "localhost" if callee.name == "v2" else "127.0.0.1"
+        registry.register(service, host=host, port=callee.port, version=callee.name)
     return callees
 
 
@@ -213,7 +213,7 @@ def test_the_next_gateway_serves_while_the_old_one_gives_its_grace(stack: ExitSt
 
 def test_an_upgrade_refuses_no_connection_and_a_log_rotates(site: Site, stack: ExitStack) -> None:
     """SIGUSR2 runs what is installed then, unless that is broken. SIGHUP once killed the agent."""
-    launcher, said, log = (site.path / each for each in ("ss-govern", "said", "access.log"))
+    launcher, said, log = (site.path / name for name in ("ss-govern", "said", "access.log"))
     working = f"#!{sys.executable}\nfrom ssgovern.cli.main import main\nmain()\n"
     launcher.write_text(working)
     launcher.chmod(0o755)

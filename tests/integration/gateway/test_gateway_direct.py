@@ -35,7 +35,7 @@ def gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
 
 def scripts_run(gateway: Gateway) -> int:
     text = gateway.envoy.admin("/stats?filter=lua.*executions")
-    return sum(int(each.rpartition(" ")[2]) for each in text.splitlines())
+    return sum(int(line.rpartition(" ")[2]) for line in text.splitlines())
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
@@ -51,7 +51,7 @@ def test_the_service_receives_the_same_either_way(gateway: Gateway, method: str)
         assert plain | {"x-request-id": ""} == scripted | {"x-request-id": ""}
     assert gateway.call("/api").seen["path"] == "/"
     refused = ("/api/admin/a", "/api/ADMIN/a", "/api/admin;/a", "/api/a%2Fb")
-    assert [gateway.status(each) for each in refused] == [401, 400, 400, 400]
+    assert [gateway.status(url_path) for url_path in refused] == [401, 400, 400, 400]
 
 
 @pytest.mark.parametrize(("path", "status"), [("/api/a", 200), ("/empty/a", 503)])
@@ -59,7 +59,7 @@ def test_the_log_is_the_same_either_way(gateway: Gateway, path: str, status: int
     """It has the entry and the client's own path, also if there is no instance."""
 
     def logged() -> list[tuple[str, str, int]]:
-        lines = (each for each in gateway.log.read_text().split("\n")[:-1] if f"log{path}" in each)
+        lines = (part for part in gateway.log.read_text().split("\n")[:-1] if f"log{path}" in part)
         return [(e["entry"], e["path"], e["status"]) for e in map(json.loads, lines)]
 
     gateway.load(ENTRIES)
@@ -92,7 +92,11 @@ def test_a_callees_rule_on_the_query_does_not_replace_the_entrys(gateway: Gatewa
     gateway.load(f"""{HEAD}- {{match: {{query: {{a: "*"}}}}, forward: orders}}
 ---
 {{kind: call, service: orders, rules: [{{match: {{query: {{b: "*"}}}}, timeout: 1m}}]}}""")
-    assert [gateway.status(each) for each in ("/?a=1", "/?b=1", "/?a=1&b=1")] == [200, 404, 200]
+    assert [gateway.status(url_path) for url_path in ("/?a=1", "/?b=1", "/?a=1&b=1")] == [
+        200,
+        404,
+        200,
+    ]
 
 
 def test_many_entries_and_hosts_do_not_multiply_the_routes(gateway: Gateway) -> None:

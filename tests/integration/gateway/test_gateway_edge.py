@@ -268,9 +268,9 @@ def test_two_habits_of_nginx_are_named_in_the_log(
         own.call("/file", {"x-reply-x-accel-redirect": "/media/a"})
         wait_until(has_warned)
         wait_until(lambda: own.log.read_text().count("\n") == 6)
-    warned = [each.split()[2] for each in "".join(said).splitlines() if each.startswith("warning:")]
+    warned = [line.split()[2] for line in "".join(said).splitlines() if line.startswith("warning:")]
     assert warned == ["/chunked", "/file"]
-    marks = [json.loads(each)["x_accel_redirect"] for each in own.log.read_text().splitlines()]
+    marks = [json.loads(line)["x_accel_redirect"] for line in own.log.read_text().splitlines()]
     assert marks == ["false"] * 5 + ["true"]
 
 
@@ -317,4 +317,4 @@ def test_all_spellings_of_an_address_are_one_client(
     ):
         gateway.load(f"{HEAD}- forward: web\n{more}")
         clients = plain, "::ffff:192.0.2.7", "::FFFF:c000:207", "2001:DB8:0::7"
-        assert [answer(each) for each in clients] == wanted, more
+        assert [answer(client) for client in clients] == wanted, more

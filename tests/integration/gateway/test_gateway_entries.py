@@ -93,7 +93,7 @@ def test_paths_are_rewritten_as_explain_says(gateway: Gateway) -> None:
         assert forwarded_path(entries[at], path) == wanted
     assert gateway.call("/api/a").seen["x-forwarded-prefix"] == "/api"
     assert gateway.call("/api/a", method="POST").seen["size"] == 100_000
-    assert [gateway.status(each) for each in ("/up/x..", "/fixed?v=2")] == [400, 404]
+    assert [gateway.status(url_path) for url_path in ("/up/x..", "/fixed?v=2")] == [400, 404]
 
 
 def test_the_rules_of_a_callee_see_the_rewritten_path(gateway: Gateway) -> None:
@@ -247,7 +247,7 @@ def test_outside_requests_cannot_claim_a_caller_a_consumer_or_a_lane(gateway: Ga
     assert "forged" not in json.dumps(seen)
     assert (seen["baggage"], seen["ssg-caller"], seen["a_b"]) == ("a=1,b=2", "gateway", "c")
     assert (seen["x-forwarded-for"], seen["x-forwarded-proto"]) == ("127.0.0.1", "http")
-    assert {each for each in seen if each.startswith("ssg")} == {"ssg-caller", "ssg-entry"}
+    assert {header for header in seen if header.startswith("ssg")} == {"ssg-caller", "ssg-entry"}
 
 
 def test_a_lane_is_entered_at_the_gateway(gateway: Gateway) -> None:
@@ -303,8 +303,10 @@ def test_a_page_can_read_every_refusal_and_preflights_are_free(gateway: Gateway)
     for path, status in {"/off": 503, "/said": 418, "/some": 429, "/own": 429}.items():
         assert [gateway.status(path, preflight, "OPTIONS") for _ in range(3)] == [200] * 3
         assert gateway.status(path) == (200 if status == 429 else status)
-        replies = [gateway.call(path, each) for each in (page, {"origin": "https://b.test"})]
-        allowed = [(each.status, each.headers["access-control-allow-origin"]) for each in replies]
+        replies = [gateway.call(path, headers) for headers in (page, {"origin": "https://b.test"})]
+        allowed = [
+            (reply.status, reply.headers["access-control-allow-origin"]) for reply in replies
+        ]
         assert allowed == [(status, "https://a.test"), (status, None)]
 
 
@@ -345,7 +347,7 @@ def test_streams_pass_at_once_and_outlive_a_change_of_entries(gateway: Gateway) 
     packed = gateway.call("/", {"accept-encoding": "gzip"})
     assert json.loads(gzip.decompress(packed.body))["path"] == "/"
     routes = gateway.compile(text)[0]["routes"][0]["virtual_hosts"][-1]["routes"]
-    assert {float(each["route"]["timeout"].removesuffix("s")) for each in routes} == {0}
+    assert {float(route["route"]["timeout"].removesuffix("s")) for route in routes} == {0}
     with (
         closing(http.client.HTTPConnection("127.0.0.1", gateway.port, timeout=60)) as connection,
         connect(f"ws://127.0.0.1:{gateway.port}/socket", proxy=None) as talk,
@@ -466,5 +468,7 @@ def test_the_server_header_can_be_edited(gateway: Gateway) -> None:
 - {{match: {{path: /none}}, forward: orders, headers: {{response: {{remove: [Server]}}}}}}
 - {{match: {{path: /own}}, forward: orders, headers: {{response: {{set: {{server: shop}}}}}}}}
 - {{forward: orders}}""")
-    found = [gateway.call(each).headers.get_all("server") for each in ("/none", "/own", "/")]
+    found = [
+        gateway.call(url_path).headers.get_all("server") for url_path in ("/none", "/own", "/")
+    ]
     assert found == [None, ["shop"], ["envoy"]]

@@ -21,7 +21,7 @@ from support.waiting import wait_until
 import ssgovern.blocking
 
 _PAGES = (
-    *sorted(f"guides/gateway/{each.stem}" for each in DOCS.glob("en/guides/gateway/*.md")),
+    *sorted(f"guides/gateway/{path.stem}" for path in DOCS.glob("en/guides/gateway/*.md")),
     *(
         "guides/services/any-language",
         "guides/services/grpc",
@@ -35,7 +35,7 @@ _PAGES = (
 def test_both_languages_show_the_same_code(page: str) -> None:
     """The English pages are followed step by step in tests/compat."""
     twins = [blocks(f"{language}/{page}.md") for language in ("en", "zh")]
-    english, chinese = ([re.sub(r" +# .*", "", text) for _, text in each] for each in twins)
+    english, chinese = ([re.sub(r" +# .*", "", text) for _, text in twin] for twin in twins)
     assert english == chinese
 
 
@@ -44,8 +44,8 @@ def test_the_first_example_exposes_a_service_with_tls_a_key_and_a_canary() -> No
     """The rules are read from the page. A key can then be rotated, and survives `--prune`."""
     callees = [HttpCallee(version, 200) for version in ("v1", "v2")]
     with running_site() as site, ssgovern.blocking.connect(site.node.address) as registry:
-        for each in callees:
-            registry.register("orders", host="127.0.0.1", port=each.port, version=each.name)
+        for callee in callees:
+            registry.register("orders", host="127.0.0.1", port=callee.port, version=callee.name)
         rules = next(
             text for language, text in blocks("en/guides/gateway/routes.md") if language == "yaml"
         )
@@ -77,7 +77,7 @@ def test_the_first_example_exposes_a_service_with_tls_a_key_and_a_canary() -> No
             [listed] = json.loads(site.run("consumers list --json"))["consumers"]
             second = json.loads(site.run("consumers add-key partner --json"))["key"]
             site.run(f"consumers revoke partner {listed['key_ids'][0]} --wait")
-            assert [call(each).status_code for each in (key, second)] == [401, 200]
+            assert [call(api_key).status_code for api_key in (key, second)] == [401, 200]
             assert second not in site.run("rules show gateway")
             assert "exists already" in site.run("consumers add partner", code=2)
             site.run("consumers remove partner --wait")
@@ -87,8 +87,8 @@ def test_the_first_example_exposes_a_service_with_tls_a_key_and_a_canary() -> No
         assert "which gateway.entry#orders guards" in site.apply(
             beside, options="--dry-run", code=2
         )
-    for each in callees:
-        each.stop()
+    for callee in callees:
+        callee.stop()
 
 
 @pytest.mark.timeout(120)
@@ -126,12 +126,12 @@ def test_consumers_over_http_need_rights_and_are_audited(tmp_path: Path) -> None
             assert client.post(f"{api}/rules/default", json={"content": entry}).is_success
             page = "/rules/default/default/gateway"
             shown = client.get(page).text
-            assert all(each in shown for each in ("x-y", ">Gateway route<", ">Consumer<"))
+            assert all(text in shown for text in ("x-y", ">Gateway route<", ">Consumer<"))
             for path in ("/rules", f"{page}/edit?kind=entry", f"{page}/edit?kind=consumer&part=b"):
                 assert client.get(path).status_code == 200, path
         wait_until(lambda: "version 1: add 007" in run_forked("audit", "--json", *place).stdout)
     finally:
         node.kill()
-    files = [each for each in tmp_path.rglob("*") if each.is_file()]
+    files = [file for file in tmp_path.rglob("*") if file.is_file()]
     assert files
-    assert not any(added["key"].encode() in each.read_bytes() for each in files)
+    assert not any(added["key"].encode() in file.read_bytes() for file in files)

@@ -28,9 +28,9 @@ class Browser:
         """Return the port of the instance that answers."""
         sent = "; ".join(map("=".join, self.cookies.items()))
         reply = self._gateway.call(path, {"cookie": sent})
-        for each in reply.headers.get_all("set-cookie", []):
-            assert each.endswith("Path=/; HttpOnly")
-            name, _, value = each.partition(";")[0].partition("=")
+        for header_value in reply.headers.get_all("set-cookie", []):
+            assert header_value.endswith("Path=/; HttpOnly")
+            name, _, value = header_value.partition(";")[0].partition("=")
             self.cookies[name] = value
         return reply.seen["instance"]
 
@@ -60,10 +60,10 @@ def test_weights_are_independent_of_each_service_split(gateway: Gateway, ports: 
     documents = documents_of(f"{HEAD}- {{forward: {sides}, strip: /a}}{routes}")
     assert gateway.load(documents) == []
     seen = [gateway.call("/a/b").seen for _ in range(800)]
-    assert {each["path"] for each in seen} == {"/b"}
-    counts = Counter(each["instance"] for each in seen)
+    assert {request["path"] for request in seen} == {"/b"}
+    counts = Counter(request["instance"] for request in seen)
     # More than five standard deviations.
-    assert [counts[each] for each in ports] == pytest.approx([300, 300, 100, 100], abs=75)
+    assert [counts[port] for port in ports] == pytest.approx([300, 300, 100, 100], abs=75)
     rules = rules_for("gateway", documents, 0)
     explained = explain_entry(rules, "gateway", "shop", request_from(path="/a/b"))
     assert explained.service == "old"
@@ -82,7 +82,9 @@ def test_a_side_meets_the_guards_and_only_its_own_limits(
 {{kind: limit, service: new, rules: [{{at: gateway, rate: 5/d}}]}}""")
     assert {(gateway.status("/keys"), gateway.status("/denied")) for _ in range(20)} == {(401, 403)}
     replies = [gateway.call("/") for _ in range(120)]
-    is_new = Counter(each.seen["instance"] in ports[2:] for each in replies if each.status != 429)
+    is_new = Counter(
+        reply.seen["instance"] in ports[2:] for reply in replies if reply.status != 429
+    )
     assert is_new[True] == 5
     assert 25 < is_new[False] < 95
 
@@ -99,7 +101,9 @@ def test_a_cookie_keeps_a_client_at_its_instance(gateway: Gateway, to: str, coun
     """It moves when the instance leaves, and the cookie leads to no other service's instance."""
     entry = f"{HEAD}- {{forward: {to}, strip: /a, rewrite-back: true, sticky: true}}"
     gateway.load(entry)
-    browsers = {each.visit("/a/b"): each for each in (Browser(gateway) for _ in range(100))}
+    browsers = {
+        visitor.visit("/a/b"): visitor for visitor in (Browser(gateway) for _ in range(100))
+    }
     assert len(browsers) == count
     for port, browser in browsers.items():
         assert {browser.visit("/a/b") for _ in range(10)} == {port}
@@ -175,7 +179,7 @@ def test_a_rollout_keeps_a_browser_on_one_version(
     """No edit of the entry touches the gateway's cookie, and the edits still apply to others."""
 
     def own_cookies(reply: Reply) -> list[str]:
-        return [each for each in reply.headers.get_all("set-cookie", []) if each != "x=y"]
+        return [value for value in reply.headers.get_all("set-cookie", []) if value != "x=y"]
 
     def step(number: int, old: int, new: int) -> None:
         split = f"[{{to: {{version: v0}}, weight: {old}}}, {{to: {{version: v1}}, weight: {new}}}]"
@@ -189,10 +193,10 @@ def test_a_rollout_keeps_a_browser_on_one_version(
 
     step(1, 1, 1)
     pages = [gateway.call("/shop/", {"accept": "text/html,*/*"}) for _ in range(30)]
-    assert all("private" in ",".join(each.headers.get_all("cache-control", [])) for each in pages)
-    plain, framed = {each.seen["instance"]: own_cookies(each) for each in pages}[ports[1]]
-    for each in (framed, plain):
-        cookie, path, *_ = each.split("; ")
+    assert all("private" in ",".join(reply.headers.get_all("cache-control", [])) for reply in pages)
+    plain, framed = {reply.seen["instance"]: own_cookies(reply) for reply in pages}[ports[1]]
+    for header in (framed, plain):
+        cookie, path, *_ = header.split("; ")
         assert path == "Path=/"
         assert reached(cookie, "text/html") == reached(cookie, "*/*") == {ports[1]}
     assert reached("", "application/json") == {*ports[:2]}

@@ -29,7 +29,7 @@ def gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
 def list_sizes(gateway: Gateway, text: str) -> list[int]:
     host = gateway.compile(text)[0]["routes"][0]["virtual_hosts"][0]
     lists = host["matcher"]["matcher_tree"]["prefix_match_map"]["map"]
-    return [len(each["action"]["typed_config"]["routes"]) for each in lists.values()]
+    return [len(matcher["action"]["typed_config"]["routes"]) for matcher in lists.values()]
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -41,7 +41,7 @@ def test_the_index_changes_no_answer(
 
     def entry(number: int) -> dict[str, Any]:
         patterns = rng.choices(PATTERNS, k=rng.choice((1, 1, 2)))
-        paths = [each.format(*rng.choices(SEGMENTS, k=2)) for each in patterns]
+        paths = [pattern.format(*rng.choices(SEGMENTS, k=2)) for pattern in patterns]
         # Without a condition of its own, an entry that an earlier one covers would be refused.
         match = {"path": sorted({*paths}), "headers": {f"skip-{number}": "!*"}}
         return {"match": match, "forward": "orders", **rng.choice(FIELDS)}

@@ -81,9 +81,9 @@ def test_generated_entries_match_as_explain_says(gateway: Gateway, seed: int) ->
     for _ in range(700):
         number = rng.randrange(len(entries))
         match = entries[number]["match"]
-        own = [each for each in SEGMENTS if each in match.get("path", "").split("/")]
+        own = [segment for segment in SEGMENTS if segment in match.get("path", "").split("/")]
         segments = rng.choices(SEGMENTS + own * 8, k=rng.choice((1, 2, 2)))
-        path = "".join(f"/{spelled(rng, each, is_query=False)}" for each in segments)
+        path = "".join(f"/{spelled(rng, segment, is_query=False)}" for segment in segments)
         names = rng.choices([*NAMES, *[*match["query"]][1:] * 8], k=3)
         written = {name: spelled(rng, name) for name in names}
         query = "".join(f"&{written[e]}={spelled(rng, rng.choice(VALUES))}" for e in names)

@@ -78,7 +78,7 @@ def test_a_gateway_that_may_accept_a_revoked_key_is_named() -> None:
 
         gateway = site.start(*command).says("serves")
         site.run("consumers remove e --wait")
-        assert [status_of(each) for each in "bcdef"] == [401, 401, 401, 401, 200]
+        assert [status_of(letter) for letter in "bcdef"] == [401, 401, 401, 401, 200]
         assert named not in run_forked("doctor", env=site.env).stdout
         gateway.end()
         site.run("consumers remove f --wait")

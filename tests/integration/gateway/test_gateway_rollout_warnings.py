@@ -51,4 +51,4 @@ def test_a_layout_that_mixes_versions_gets_a_warning(
         other = "- {match: {path: /api}, forward: other, cors: {origins: '*'}}"
         site.apply(f"hosts: [www.a.test, {host}]\n{HEAD}{other}\n- {{forward: {name}{fields}}}")
         said = site.run(f"rollout start {name} --to v2 {options}")
-    assert [each for each in WARNINGS if each in said] == expected
+    assert [warning for warning in WARNINGS if warning in said] == expected

@@ -44,7 +44,7 @@ def warnings(capfd: pytest.CaptureFixture[str]) -> Warnings:
         # The warning of this request follows all earlier ones.
         gateway.call("/last", {"x-reply-x-accel-redirect": "/a"})
         wait_until(has_ended)
-        return [each for each in "".join(said).splitlines() if each.startswith("warning:")][:-1]
+        return [line for line in "".join(said).splitlines() if line.startswith("warning:")][:-1]
 
     return read
 
@@ -80,7 +80,7 @@ def test_a_chunked_body_to_wsgi_gets_its_length(
         assert "content-length" not in gateway.call("/site/a").seen
         assert gateway.call("/site/a", {"ssg-length": "1"}, "POST").seen["size"] == 100_000
         assert gateway.status("/site/a", method="DELETE") == 200
-        assert [each.split()[2] for each in warnings(gateway)] == ["/site/huge", "/site/rpc"]
+        assert [warning.split()[2] for warning in warnings(gateway)] == ["/site/huge", "/site/rpc"]
 
 
 def test_held_bodies_arrive_whole_in_any_interleaving(tmp_path: Path) -> None:
@@ -108,7 +108,7 @@ def test_a_chunked_body_streams_without_the_agent(tmp_path: Path, warnings: Warn
     with running_gateway(tmp_path, has_agent=False) as gateway:
         _load_site(gateway, "forward: site")
         assert _length(gateway, "/site/a", 100_000) is None
-        assert [each.split()[2] for each in warnings(gateway)] == ["/site/a"]
+        assert [warning.split()[2] for warning in warnings(gateway)] == ["/site/a"]
 
 
 def test_run_recognises_wsgi_servers(tmp_path: Path) -> None:

@@ -118,7 +118,7 @@ def test_only_a_server_with_the_right_certificate_gets_requests() -> None:
         assert get(port, "/x/../../a") == (200, "- h /b/a")
         large = {"x-a": "a" * 40_000, "x-b": "b" * 40_000, "x-cookies": "130"}
         more = ({}, {"x-c": "c" * 40_000}, {"x-cookies": "250"})
-        assert [get(port, **large | each)[0] for each in more] == [200, 431, 502]
+        assert [get(port, **large | headers)[0] for headers in more] == [200, 431, 502]
         explained = site.run("rules explain --from gateway --path /0/a")
         assert f"forwards to https://localhost:{good}/v1/a" in explained
         beside = ("--service", "web", "--listen-port", out := free_port())
@@ -129,8 +129,8 @@ def test_only_a_server_with_the_right_certificate_gets_requests() -> None:
         refusal = site.run(f"gateway --port {free_port()} --upstream-ca {authority}", code=2)
         assert "holds no certificate" in refusal
         wait_until(lambda: '"status":502' in log.read_text())
-        lines = [json.loads(each) for each in log.read_text().splitlines()]
-        reasons = {each["instance"]: each["reason"] for each in lines if each["status"] == 503}
+        lines = [json.loads(line) for line in log.read_text().splitlines()]
+        reasons = {line["instance"]: line["reason"] for line in lines if line["status"] == 503}
         assert "Connection_refused" in reasons[f"127.0.0.1:{closed}"]
         assert "unable_to_get_local_issuer_certificate" in reasons[f"127.0.0.1:{foreign}"]
         assert "certificate_SANs_are_[*.shop.test]" in reasons[f"127.0.0.1:{other}"]
@@ -142,7 +142,7 @@ def test_a_name_is_reached_while_one_of_its_addresses_is(
     """One address refuses and one is silent. An address that the name gains later is used too."""
 
     async def look_up(host: str, port: int, addresses: list[str]) -> list[Instance]:
-        rows = [(socket.AF_INET, 0, 0, "", (each, 0)) for each in addresses]
+        rows = [(socket.AF_INET, 0, 0, "", (address, 0)) for address in addresses]
         with monkeypatch.context() as patch:
             patch.setattr(socket, "getaddrinfo", lambda *_: rows)
             names, changed = HostNames(print), asyncio.Event()
@@ -187,7 +187,7 @@ def test_a_time_out_ends_only_the_requests_of_its_own_entry() -> None:
                 waiting.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
                 assert patient.result()[0] == 200
             answers = {get(port, "/x")[1] for _ in range(40)}
-            assert answers == {f"- 127.0.0.1:{plain} /{each}/x" for each in "ab"}
+            assert answers == {f"- 127.0.0.1:{plain} /{letter}/x" for letter in "ab"}
 
 
 @pytest.mark.parametrize(

@@ -38,8 +38,8 @@ def registry(site: Site) -> Iterator[ssgovern.blocking.Registry]:
 def callees() -> Iterator[list[HttpCallee]]:
     started = [HttpCallee(version, 200) for version in ("v1", "v2")]
     yield started
-    for each in started:
-        each.stop()
+    for callee in started:
+        callee.stop()
 
 
 def call(url: str, body: bytes | None = None) -> tuple[int, str]:
@@ -56,17 +56,21 @@ def test_the_first_call_to_a_name_obeys_its_rules(
     """Several first calls at once, with long bodies, all arrive whole and say who calls."""
     names = ["orders", "pay.eu", "stock-2"]
     for name in names:
-        for each in callees:
-            registry.register(name, host="127.0.0.1", port=each.port, version=each.name)
+        for callee in callees:
+            registry.register(name, host="127.0.0.1", port=callee.port, version=callee.name)
     rule = "{match: {caller: web}, to: {version: v2}}"
     site.apply(*(f"{{kind: route, service: {name}, rules: [{rule}]}}" for name in names))
     body = b"x" * 3_000_000
     with ThreadPoolExecutor(6) as threads:
         urls = [f"http://{name}{port}/a%20b//c?q=1" for name in names for port in ("", ":80")]
         assert set(threads.map(lambda url: call(url, body), urls)) == {(200, "v2")}
-    assert {(each.path, each.body) for each in callees[1].seen} == {("/a%20b//c?q=1", body)}
-    assert {each.headers["ssg-caller"] for each in callees[1].seen} == {"web"}
-    assert not [name for each in callees[1].seen for name in each.headers if "envoy" in name]
+    assert {(observation.path, observation.body) for observation in callees[1].seen} == {
+        ("/a%20b//c?q=1", body)
+    }
+    assert {observation.headers["ssg-caller"] for observation in callees[1].seen} == {"web"}
+    assert not [
+        name for observation in callees[1].seen for name in observation.headers if "envoy" in name
+    ]
     assert get(PORT, host="Orders") == (200, "v2")
 
 
@@ -96,8 +100,8 @@ def test_a_tunnel_to_a_service_carries_calls_under_its_rules(
     site: Site, registry: ssgovern.blocking.Registry, callees: list[HttpCallee]
 ) -> None:
     """Node's `fetch` tunnels plain HTTP too. The second tunnel is to a name that is known."""
-    for each in callees:
-        registry.register("fetched", host="127.0.0.1", port=each.port, version=each.name)
+    for callee in callees:
+        registry.register("fetched", host="127.0.0.1", port=callee.port, version=callee.name)
     site.apply(
         "{kind: route, service: fetched, rules: [{match: {path: /new}, to: {version: v2}}]}",
         "{kind: limit, service: fetched, rules: [{at: caller, rate: 4/h}]}",
@@ -154,7 +158,7 @@ def test_run_governs_an_unchanged_program_in_both_directions(
     options = ("--port", own, "--proxy", "--proxy-port", inbound, "--grace", 0)
     front = site.start("run", "front", *options, "--", sys.executable, "-c", _FRONT, own)
     front.says("takes calls")
-    assert [each.port for each in registry.get("front")] == [inbound]
+    assert [instance.port for instance in registry.get("front")] == [inbound]
     assert [get(inbound)[0] for _ in range(3)] == [200, 200, 429]
     assert get(own) == (200, "v1")
     assert front.end() == 143
@@ -212,7 +216,7 @@ def test_proxy_registers_its_program_and_applies_a_shared_limit(
         ports = ("--port", program.port, "--proxy-port", inbound := free_port())
         proxy = site.start("proxy", "--service", "tax", "--listen-port", free_port(), *ports)
         proxy.says("takes calls")
-        assert [each.port for each in registry.get("tax")] == [inbound]
+        assert [instance.port for instance in registry.get("tax")] == [inbound]
         channel = stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{inbound}"))
         ask = channel.unary_unary("/shop.Tax/Get")
         assert [ask(b"", timeout=60) for _ in range(2)] == [b"tax", b"tax"]

@@ -59,7 +59,7 @@ class Shop(NamedTuple):
 
     def rows(self, query: str) -> dict[str, tuple[int, int]]:
         found = self.watched.get(f"breakdown?{query}")["groups"]
-        return {each["name"]: (each["calls"], each["errors"]) for each in found}
+        return {service["name"]: (service["calls"], service["errors"]) for service in found}
 
     def shows(self, query: str, wanted: dict[str, tuple[int, int]]) -> None:
         wait_until(lambda: self.rows(query) == wanted, lambda: str(self.rows(query)))
@@ -91,10 +91,10 @@ def shop() -> Iterator[Shop]:
             ssgovern.blocking.connect(watched.node.address, tls=tls, token=token)
         )
         callees = {"v1": HttpCallee("v1", 200), "v2": HttpCallee("v2", 503)}
-        for name, each in callees.items():
-            stack.callback(each.stop)
+        for name, callee in callees.items():
+            stack.callback(callee.stop)
             registry.register(
-                "orders", host="127.0.0.1", port=each.port, version=name, instance_id=f"of-{name}"
+                "orders", host="127.0.0.1", port=callee.port, version=name, instance_id=f"of-{name}"
             )
         site.apply(_ENTRIES, _RETRY, _PATIENT, options="")
         yield Shop(site, watched, callees, free_port())
@@ -143,7 +143,7 @@ def test_spans_join_the_trace(shop: Shop) -> None:
 
         wait_until(lambda: len(spans(_TRACE)) >= 3, lambda: str(spans(_TRACE)))
         found = spans(_TRACE)
-        assert [(each["service"], each["kind"], each["peer"]) for each in found[:2]] == [
+        assert [(span["service"], span["kind"], span["peer"]) for span in found[:2]] == [
             ("gateway", "client", "web"),
             ("web", "server", "gateway"),
         ]
@@ -184,7 +184,7 @@ def test_statistics_are_freed_without_the_collector(shop: Shop) -> None:
     [admin] = shop.site.path.glob(f"{shop.port}-*/admin.sock")
 
     def responses() -> int:
-        return sum(type(each) is httpx.Response for each in gc.get_objects())
+        return sum(type(value) is httpx.Response for value in gc.get_objects())
 
     gc.collect()
     before = responses()
@@ -222,8 +222,8 @@ def test_requests_whose_callers_gave_up_are_counted(shop: Shop) -> None:
             assert stream.recv(100).startswith(b"HTTP/1.1 200")
         shop.shows("service=stuck&by=version", {"v2": (2, 0)})
         callee.mode = "hang"
-        for each in [begin("/stuck/1") for _ in range(10)]:
-            each.close()
+        for sock in [begin("/stuck/1") for _ in range(10)]:
+            sock.close()
         wait_until(lambda: shop.rows("service=stuck&by=version")["v2"][0] == 12)
         failed = shop.rows("service=stuck&by=version")["v2"][1]
         assert 4 <= failed <= 7
@@ -250,7 +250,7 @@ def test_a_callee_under_xds_is_not_measured_and_still_suspected(shop: Shop) -> N
 
     def suspects() -> set[str]:
         found = ask("/api/v1/system-changes?service=blind&callees=true").json()
-        return {each["service"] for each in found["changes"]}
+        return {change["service"] for change in found["changes"]}
 
     with ExitStack() as stack:
         stack.callback((callee := HttpCallee("ledger", 200)).stop)
@@ -301,7 +301,7 @@ def test_each_rule_shows_the_calls_that_it_passed_and_refused(shop: Shop) -> Non
         for path in ("rate", "key", "shared", "own", "off/1", "off/2", "watched"):
             for n in range(4):
                 get(shop.port, f"/r/{path}", x=str(n % 2))
-        assert [each.path for each in callee.seen].count("/r/shared") == 3
+        assert [observation.path for observation in callee.seen].count("/r/shared") == 3
         callee.mode, before = "hang", len(callee.seen)
         with socket.create_connection(("127.0.0.1", shop.port)) as held:
             held.sendall(b"GET /r/places/1 HTTP/1.1\r\nhost: a\r\n\r\n")

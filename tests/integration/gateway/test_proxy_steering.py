@@ -92,7 +92,7 @@ def test_a_new_instance_touches_only_its_service(steered: Steered) -> None:
         assert layout.compositions == compositions
         changed = set(envoy.admin(updates).splitlines()) - before
     assert changed
-    assert all("s7" in each for each in changed), changed
+    assert all("s7" in name for name in changed), changed
 
 
 def test_a_host_becomes_a_service_with_its_first_instance(steered: Steered) -> None:
@@ -110,7 +110,7 @@ def test_a_host_becomes_a_service_with_its_first_instance(steered: Steered) -> N
         wait_until(lambda: "127.0.0.1:3::" in envoy.admin("/clusters"))
         state = steering.state_of("api.example")
         assert state is not None
-        assert [each.port for each in state.instances] == [3]
+        assert [instance.port for instance in state.instances] == [3]
 
 
 def test_a_rejection_is_the_followers_fault_until_the_rule_is_mended(steered: Steered) -> None:

@@ -24,7 +24,7 @@ class Program:
 
     def __init__(self, http: httpx.Client, *services: str, **fields: Any) -> None:
         self.http = http
-        self.known: dict[str, dict[str, Any]] = {each: {"tag": ""} for each in services}
+        self.known: dict[str, dict[str, Any]] = {service: {"tag": ""} for service in services}
         self.fault = ""
         self.fields = {
             "id": secrets.token_hex(8),
@@ -34,16 +34,16 @@ class Program:
 
     def poll(self, wait: str = "30s") -> dict[str, dict[str, Any]]:
         services = [
-            {"service": name, "applied": each["tag"], "fault": self.fault}
-            for name, each in self.known.items()
+            {"service": name, "applied": known["tag"], "fault": self.fault}
+            for name, known in self.known.items()
         ]
         body = self.fields | {"services": services}
         answer = self.http.post("following/default", params={"wait": wait}, json=body)
         assert answer.status_code == 200, answer.text
-        return {each["service"]: each for each in answer.json()["services"]}
+        return {service["service"]: service for service in answer.json()["services"]}
 
     def catch_up(self) -> Program:
-        while not all(each["tag"] for each in self.known.values()):
+        while not all(known["tag"] for known in self.known.values()):
             self.known |= self.poll()
         self.known |= self.poll("0")
         return self
@@ -112,9 +112,9 @@ def test_a_drain_waits_for_the_next_poll(site: Site, http: httpx.Client) -> None
     drain = "services/default/drained/instances/v1/drain"
     assert not http.post(drain, json={"timeout_ms": 100}).json()["applied"]
     changed = program.poll()
-    assert [each["id"] for each in changed["drained"]["instances"]] == ["v2"]
+    assert [instance["id"] for instance in changed["drained"]["instances"]] == ["v2"]
     late = http.post(drain, json={"timeout_ms": 100}).json()
-    assert [each["client_name"] for each in late["lacking"]] == ["web at 10.0.0.9"]
+    assert [subscriber["client_name"] for subscriber in late["lacking"]] == ["web at 10.0.0.9"]
     program.known |= changed
     done = program.during(http.post, drain, json={}).json()
     assert (done["applied"], done["subscribers"], done["unconfirmed_ports"]) == (True, 1, [])
@@ -139,8 +139,12 @@ def test_apply_waits_and_names_what_the_program_cannot_obey(site: Site, http: ht
         assert named in said
         assert ("web at 10.0.0.9" in said) == bool(named), said
     findings = json.loads(site.run("doctor --json"))["findings"]
-    awaiting = [it["detail"] for it in findings if it["check"] == "rule-awaits-starter"]
-    assert [it.partition("#")[0] for it in awaiting if it.startswith("ruled.")] == ["ruled.breaker"]
+    awaiting = [
+        finding["detail"] for finding in findings if finding["check"] == "rule-awaits-starter"
+    ]
+    assert [rule_id.partition("#")[0] for rule_id in awaiting if rule_id.startswith("ruled.")] == [
+        "ruled.breaker"
+    ]
 
 
 def test_a_program_states_whether_it_obeys_timeouts(site: Site, http: httpx.Client) -> None:
@@ -172,13 +176,13 @@ def test_programs_share_a_limit_through_their_polls(site: Site, http: httpx.Clie
         body = {"id": id_, "service": "sold", "side": "caller"} | fields
         return http.post("following/default/limits", json=body)
 
-    one, other = (each.fields["id"] for each in programs)
+    one, other = (program.fields["id"] for program in programs)
     take = {"counter": "0" * 32, "calls_per_s": 1e-5, "burst": 2}
-    answers = [share(each, takes=[take]).json()["decisions"] for each in (one, other, one)]
-    assert [each["admitted"] for (each,) in answers] == [True, True, False]
+    answers = [share(program, takes=[take]).json()["decisions"] for program in (one, other, one)]
+    assert [decision["admitted"] for (decision,) in answers] == [True, True, False]
     report = {"limit": "0" * 32, "demand": 1_000_000, "held": 0}
-    grants = [share(each, reports=[report]).json()["grants"] for each in (one, other)]
-    assert [each["holders"] for (each,) in grants] == [1, 2]
+    grants = [share(program, reports=[report]).json()["grants"] for program in (one, other)]
+    assert [grant["holders"] for (grant,) in grants] == [1, 2]
     assert share(one, takes=[take | {"burst": 0}]).status_code == 400
     # Regression: behind a load balancer, a node without the program's poll refused the request.
     assert share("polls-elsewhere", reports=[report]).json()["grants"][0]["holders"] == 3
@@ -206,7 +210,7 @@ def test_a_program_that_leaves_or_stays_away_is_forgotten(site: Site, http: http
 
     def names() -> list[str]:
         found = http.get("services/default/left/subscribers").json()["subscribers"]
-        return sorted(each["client_name"] for each in found)
+        return sorted(subscriber["client_name"] for subscriber in found)
 
     polite = Program(http, "left", name="polite").catch_up()
     Program(http, "left", name="killed").catch_up()
@@ -228,7 +232,7 @@ def test_tags_outlive_the_node_and_rights_are_judged_by_service(site: Site) -> N
     with _http(site, token) as program.http:
         program.known |= {"secret": {"tag": ""}, "": {"tag": ""}}
         refused = program.poll()
-        assert {name: bool(each["problem"]) for name, each in refused.items()} == {
+        assert {name: bool(entry["problem"]) for name, entry in refused.items()} == {
             "secret": True,
             "": True,
         }

@@ -26,12 +26,12 @@ class Program:
 
     def __init__(self, token: str, *names: str) -> None:
         self.token, self.id = token, secrets.token_hex(8)
-        self.known: dict[str, Any] = {each: {"tag": "", "version": 0} for each in names}
+        self.known: dict[str, Any] = {name: {"tag": "", "version": 0} for name in names}
 
     def send(self, wait: str = "30s") -> httpx.Response:
         items = [
-            {"name": name, "received": each["tag"], "version": each["version"]}
-            for name, each in self.known.items()
+            {"name": name, "received": known["tag"], "version": known["version"]}
+            for name, known in self.known.items()
         ]
         body = {"id": self.id, "name": "web", "items": items}
         headers = {"authorization": f"Bearer {self.token}"}
@@ -70,7 +70,7 @@ def test_a_right_covers_the_existence_of_profiles_and_nothing_else(site: Site) -
     for name in ("other.yaml", "absent.yaml", "cart-prod.json"):
         assert Program(token, "cart.yaml", name).send().status_code == 403
     program = Program(token, "cart.yaml", "cart-prod.yaml")
-    assert [(each["version"], each["problem"]) for each in program.poll().values()] == [(0, "")] * 2
+    assert [(item["version"], item["problem"]) for item in program.poll().values()] == [(0, "")] * 2
     site.run("config publish - --as cart-prod.yaml", "n: 2")
     [denied] = program.poll().values()
     assert "config-read" in denied["problem"]
@@ -89,9 +89,9 @@ def test_a_secret_is_sent_once_its_right_is_granted(site: Site) -> None:
     assert not program.poll("0")
     token_id = program.token.split("_")[1]
     [read] = [
-        each
-        for each in json.loads(site.run("audit --json"))["entries"]
-        if "/following/" in each["target"] and token_id in each["who"]
+        entry
+        for entry in json.loads(site.run("audit --json"))["entries"]
+        if "/following/" in entry["target"] and token_id in entry["who"]
     ]
     assert "db.yaml" in read["subject"]
 
@@ -106,7 +106,7 @@ def test_a_release_arrives_whole_and_tags_outlive_the_node(site: Site) -> None:
         for name, text in contents.items():
             (site.path / name).write_text(text)
         site.run(f"config release r{number} {site.path}/short.yaml {site.path}/long.yaml")
-        assert {name: each["content"] for name, each in program.poll().items()} == contents
+        assert {name: item["content"] for name, item in program.poll().items()} == contents
     _restart(site)
     assert not program.poll("5s")
     assert "web" in site.run("config followers long.yaml")

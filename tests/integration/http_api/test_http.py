@@ -68,9 +68,9 @@ def test_a_node_is_read_measured_and_stopped(tmp_path: Path) -> None:
         with ssgovern.blocking.connect(process.address) as registry:
             registry.register("orders", host="10.1.1.1", port=8080)
             found = document(port, "/api/v1/namespaces/default/services/default/orders")
-            assert [each["id"] for each in found["instances"]] == ["10.1.1.1:8080"]
+            assert [instance["id"] for instance in found["instances"]] == ["10.1.1.1:8080"]
             listed = document(port, "/api/v1/namespaces/default/services")
-            assert [each["service"] for each in listed["services"]] == ["orders"]
+            assert [service["service"] for service in listed["services"]] == ["orders"]
             now = figures(port)
             assert now["ssgovern_registrations_total"] == 1
             assert now["ssgovern_instances"] == 1
@@ -151,8 +151,8 @@ def any_node_answers_for_all(ports: dict[int, int]) -> None:
         wait_until(
             lambda port=port: (
                 [
-                    each["service"]
-                    for each in document(port, f"{services}?page_size=5&name=s*")["services"]
+                    service["service"]
+                    for service in document(port, f"{services}?page_size=5&name=s*")["services"]
                 ]
                 == names[1:6]
             )
@@ -201,13 +201,13 @@ def test_a_cluster_is_seen_from_each_of_its_nodes(tmp_path: Path) -> None:
         for port in ports.values():
             wait_until(lambda port=port: figures(port)["ssgovern_cluster_shards_below_copies"] == 0)
         seen = {number: figures(port) for number, port in ports.items()}
-        assert sum(each["ssgovern_controller"] for each in seen.values()) == 1
-        assert sum(each["ssgovern_shards role=primary"] for each in seen.values()) == 256
-        assert sum(each["ssgovern_elections_won_total"] for each in seen.values()) >= 1
+        assert sum(metrics["ssgovern_controller"] for metrics in seen.values()) == 1
+        assert sum(metrics["ssgovern_shards role=primary"] for metrics in seen.values()) == 256
+        assert sum(metrics["ssgovern_elections_won_total"] for metrics in seen.values()) >= 1
         assert all(
-            each["ssgovern_peer_link_open peer=" + str(n % 3 + 1)] for n, each in seen.items()
+            metrics["ssgovern_peer_link_open peer=" + str(n % 3 + 1)] for n, metrics in seen.items()
         )
-        assert all(0 < each["ssgovern_lease_left_seconds"] <= 3 for each in seen.values())
+        assert all(0 < metrics["ssgovern_lease_left_seconds"] <= 3 for metrics in seen.values())
         assert len(document(ports[2], "/api/v1/cluster/nodes")["nodes"]) == 3
         assert len(document(ports[3], "/api/v1/cluster/shards")["shards"]) == 256
         any_node_answers_for_all(ports)

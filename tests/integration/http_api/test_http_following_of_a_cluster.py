@@ -61,7 +61,11 @@ class Reader:
     def _take(self, name: str, told: dict[str, Any]) -> None:
         self.seen.append(name)
         if name == "reset":
-            gone = [each for each, shard in self._shards.items() if shard in told["shards"]]
+            gone = [
+                service_name
+                for service_name, shard in self._shards.items()
+                if shard in told["shards"]
+            ]
             for service in gone:
                 self.services.pop(service, None)
         elif name in ("snapshot", "delta"):
@@ -70,8 +74,8 @@ class Reader:
             known = self.services.setdefault(service, {})
             if name == "snapshot" and told["part"] == 1:
                 known.clear()
-            for each in told.get("instances", told.get("upserted", ())):
-                known[each["id"]] = each["weight"]
+            for instance in told.get("instances", told.get("upserted", ())):
+                known[instance["id"]] = instance["weight"]
             for gone_id in told.get("removed", ()):
                 known.pop(gone_id, None)
 

@@ -53,14 +53,14 @@ def test_many_programs_that_stop_at_once_all_wait_for_their_callers(http: httpx.
     with ThreadPoolExecutor(len(paths)) as pool:
         poll(first["tag"], "0")
         body = {"timeout_ms": 30_000}
-        drains = [pool.submit(http.post, f"{each}/drain", json=body) for each in paths]
+        drains = [pool.submit(http.post, f"{url}/drain", json=body) for url in paths]
         # The caller confirms nothing until all drains wait for it.
         last = first
-        while last["instances"] and not any(each.done() for each in drains):
+        while last["instances"] and not any(drain.done() for drain in drains):
             [last] = poll(first["tag"], "200ms").json()["services"] or [first]
-        while not all(each.done() for each in drains):
+        while not all(drain.done() for drain in drains):
             [last] = poll(last["tag"], "200ms").json()["services"] or [last]
-    assert [each.result().json().get("applied") for each in drains] == [True] * len(paths)
+    assert [drain.result().json().get("applied") for drain in drains] == [True] * len(paths)
 
 
 def test_many_programs_watch_one_service(http: httpx.Client) -> None:
@@ -72,5 +72,5 @@ def test_many_programs_watch_one_service(http: httpx.Client) -> None:
         ]
         body = {"host": "orders.test", "port": 8000, "ephemeral": False}
         http.put(f"{_ORDERS}/instances/new", json=body).raise_for_status()
-        for each in streams:
-            assert any("orders.test" in line for line in each.iter_lines())
+        for response in streams:
+            assert any("orders.test" in line for line in response.iter_lines())

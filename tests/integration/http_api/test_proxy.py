@@ -160,6 +160,6 @@ def test_the_console_works_behind_nginx_as_the_manual_says(tmp_path: Path) -> No
                 assert connection.getresponse().readline() == b"event: snapshot\n"
 
             noted = json.loads(ann.ask("GET", "/api/v1/audit", **token)[2])["entries"]
-            assert {"127.0.0.2", "127.0.0.3"} <= {each["origin"] for each in noted}
+            assert {"127.0.0.2", "127.0.0.3"} <= {entry["origin"] for entry in noted}
     finally:
         node.kill()

@@ -30,13 +30,15 @@ def installed_by(extra: str) -> set[str]:
         wanted = Requirement(waiting.pop())
         extras = wanted.extras
         if (name := canonicalize_name(wanted.name)) == "ss-govern":
-            waiting += [each for e in extras for each in PROJECT["optional-dependencies"][e]]
+            waiting += [
+                requirement for e in extras for requirement in PROJECT["optional-dependencies"][e]
+            ]
         elif name not in found:
             found.add(name)
-            for each in metadata.requires(name) or ():
-                marker = Requirement(each).marker
+            for requirement in metadata.requires(name) or ():
+                marker = Requirement(requirement).marker
                 if not marker or any(marker.evaluate({"extra": e}) for e in ("", *extras)):
-                    waiting.append(each)
+                    waiting.append(requirement)
     return found | {"ss-govern"}
 
 

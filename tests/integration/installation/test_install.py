@@ -32,7 +32,7 @@ ROOT = Path(__file__).parents[3]
 STARTER_VERSION = re.sub("[.]dev.*", "-SNAPSHOT", ssgovern.__version__)
 NAME = f"ss_govern-{ssgovern.__version__}"
 STARTER = f"ss-govern-spring-boot-starter-{STARTER_VERSION}"
-STARTER_FILES = [STARTER + each for each in (".jar", ".pom", "-sources.jar", "-javadoc.jar")]
+STARTER_FILES = [STARTER + suffix for suffix in (".jar", ".pom", "-sources.jar", "-javadoc.jar")]
 SOURCE_URL, KEY = "https://git.invalid/team/ss-govern", "release@example.invalid"
 
 PROGRAM = """
@@ -138,7 +138,7 @@ def test_a_release_has_all_its_files(released: Released) -> None:
     sums = (released.dist / "SHA256SUMS").read_text().splitlines()
     listed = dict(reversed(line.split("  ")) for line in sums)
     compiled = [name for name in listed if name.startswith(f"{NAME}-cp315-abi3-manylinux_2_17_")]
-    signed = [f"{STARTER}-central.zip", *(f"{each}.asc" for each in STARTER_FILES)]
+    signed = [f"{STARTER}-central.zip", *(f"{file}.asc" for file in STARTER_FILES)]
     has_java = bool(shutil.which("mvn") and shutil.which("javac"))
     assert listed.keys() - compiled == {
         *STARTER_FILES * has_java,
@@ -152,7 +152,7 @@ def test_a_release_has_all_its_files(released: Released) -> None:
         assert hashlib.sha256((released.dist / name).read_bytes()).hexdigest() == expected
     contents = json.loads((released.dist / f"{NAME}.cdx.json").read_text())
     assert contents["metadata"]["component"]["version"] == ssgovern.__version__
-    names = {each["name"] for each in contents["components"]}
+    names = {component["name"] for component in contents["components"]}
     assert {"protobuf", "uvicorn", "cryptography"} <= names
     assert "ace-builds" in names or not shutil.which("npm")
     assert not {"pytest", "mypy", "pip"} & names
@@ -216,7 +216,7 @@ def test_the_source_package_is_the_whole_project(released: Released) -> None:
     tracked = run("git", "ls-files", cwd=ROOT).splitlines()
     there = {name: ROOT / name for name in tracked if (ROOT / name).exists()}
     with tarfile.open(released.dist / f"{NAME}.tar.gz") as package:
-        modes = {each.name.partition("/")[2]: each.mode for each in package}
+        modes = {member.name.partition("/")[2]: member.mode for member in package}
     assert not set(there) - set(modes)
     for name, path in there.items():
         assert bool(modes[name] & 0o100) == bool(path.stat().st_mode & 0o100), name
@@ -239,7 +239,7 @@ def test_every_wheel_has_the_editor(released: Released) -> None:
         pytest.skip("npm is not installed")
     for path in released.dist.glob("*.whl"):
         with zipfile.ZipFile(path) as wheel:
-            names = {Path(each).name for each in wheel.namelist()}
+            names = {Path(name).name for name in wheel.namelist()}
         assert {"ace.js", "ace.css", "ace.LICENSE.txt"} <= names, path.name
 
 
@@ -270,7 +270,7 @@ def test_the_client_comes_from_a_git_url_with_protobuf_alone(
 
     pip = (sys.executable, "-m", "pip", "--python", tmp_path / "client")
     listed = json.loads(run(*pip, "list", "--format", "json", cwd=tmp_path))
-    assert {each["name"] for each in listed} == {"protobuf", "ss-govern"}
+    assert {package["name"] for package in listed} == {"protobuf", "ss-govern"}
     assert "10.0.0.1:8080" in run(commands / "python", "-c", PROGRAM, node.address, cwd=tmp_path)
     assert "pip install '.[cli]'" in run(commands / "ss-govern", cwd=tmp_path, code=2)
 

@@ -40,7 +40,7 @@ def until_well(pods: Pods, nodes: dict[int, str]) -> None:
 
     def is_well() -> bool:
         found = json.loads(pods.exec(POD[0], "ss-govern", "cluster", "status", "--json"))
-        names = {each["node_id"]: each["name"] for each in found["nodes"]}
+        names = {node["node_id"]: node["name"] for node in found["nodes"]}
         return found["health"] == "good" and names == nodes
 
     # Cheaper than asking a node that is not there yet.

@@ -41,15 +41,15 @@ def loaded(tmp_path: Path) -> Loaded:
     (tmp_path / "sitecustomize.py").write_text(AT_EXIT)
 
     def of_process_with(module: str) -> list[str]:
-        lists = (each.read_text().split() for each in tmp_path.glob("*.modules"))
-        (found,) = (each for each in lists if module in each)
+        lists = (path.read_text().split() for path in tmp_path.glob("*.modules"))
+        (found,) = (modules for modules in lists if module in modules)
         return found
 
     return of_process_with
 
 
 def telemetry_ports(prefix: str) -> list[str]:
-    return [f"--{prefix}{each}-port={free_port()}" for each in ("http", "grpc")]
+    return [f"--{prefix}{protocol}-port={free_port()}" for protocol in ("http", "grpc")]
 
 
 @pytest.mark.parametrize("program", ["collector", "gateway"])
@@ -67,7 +67,9 @@ def test_a_command_loads_no_raft_and_no_shard_driver(
             wait_until(lambda: ready in said.read_text(), said.read_text)
         finally:
             child.terminate()
-    assert [each for each in loaded(f"ssgovern.{program}") if each.startswith(OF_A_NODE)] == []
+    assert [
+        module for module in loaded(f"ssgovern.{program}") if module.startswith(OF_A_NODE)
+    ] == []
 
 
 def test_nor_does_the_collector_that_a_node_starts(loaded: Loaded, tmp_path: Path) -> None:

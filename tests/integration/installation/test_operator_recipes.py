@@ -34,7 +34,7 @@ def documented(page: str, heading: str) -> list[str]:
     section = (PAGES / f"{page}.md").read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
     blocks = re.findall(r"(?s)```\w*\n(.*?)```", section.replace("10.0.0.", "10.99.0."))
     assert blocks, heading
-    return ["\n".join(re.findall(r"(?m)^ *\$ (.*)", each)) or each for each in blocks]
+    return ["\n".join(re.findall(r"(?m)^ *\$ (.*)", block)) or block for block in blocks]
 
 
 class Company:
@@ -47,8 +47,8 @@ class Company:
             pytest.skip(f"no network namespaces: {why}")
         numbers = (*OLD, ADDED, *NEW, OPERATOR)
         self.machines = {n: Machine(folder / str(n), hosts.launcher(n)) for n in numbers}
-        for each in self.machines.values():
-            stack.callback(each.power_off)
+        for machine in self.machines.values():
+            stack.callback(machine.power_off)
         self.operator, self.out = self.machines[OPERATOR], "cluster"
         with hosts.on(OPERATOR):
             self.hook = stack.enter_context(
@@ -70,7 +70,7 @@ class Company:
             self.machines[number].run(f"sh node-{node}/install.sh")
 
     def logs(self) -> str:
-        return "\n".join(each.log.read_text()[-2000:] for each in self.machines.values())
+        return "\n".join(machine.log.read_text()[-2000:] for machine in self.machines.values())
 
     def until_whole(self, count: int = 3) -> None:
         def is_whole() -> bool:

@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[3]
 def test_a_way_to_install(word: str, tmp_path: Path) -> None:
     """The installed command could start a node. Wheels are installed without a network."""
     page = (ROOT / "docs/en/reference/installation.md").read_text("utf-8")
-    lines = [each for each in page.splitlines() if word in each]
+    lines = [line for line in page.splitlines() if word in line]
     steps = "\n".join(lines).replace("https://HOST/PATH", f"file://{tmp_path}/clone")
     script = f"""
         git clone -q --no-tags --single-branch {ROOT} clone

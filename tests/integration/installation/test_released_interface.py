@@ -65,7 +65,7 @@ def metric_types(source: Path, data_dir: Path) -> set[str]:
     node.start()
     try:
         wait_until(lambda: bool(read("/healthz/ready")), node.said)
-        return {each for each in read("/metrics").splitlines() if each.startswith("# TYPE ssg")}
+        return {line for line in read("/metrics").splitlines() if line.startswith("# TYPE ssg")}
     finally:
         node.kill()
 
@@ -98,5 +98,5 @@ def test_the_released_rule_files_keep_their_meaning(file: Path) -> None:
     """Each document is still accepted, and clients receive it in the same form."""
     documents = [*map(json.loads, file.read_bytes().splitlines())]
     assert documents
-    for each in documents:
-        assert json.loads(check_text(each["text"]).canonical) == each["canonical"]
+    for document in documents:
+        assert json.loads(check_text(document["text"]).canonical) == document["canonical"]

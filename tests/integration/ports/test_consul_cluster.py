@@ -153,7 +153,7 @@ def test_one_holder_across_nodes_and_a_failover(tmp_path: Path) -> None:
 
     async def read_alone(http: httpx.AsyncClient, primary: int) -> None:
         """The last node answers from its copy, but not if the read must be consistent."""
-        other, last = (each for each in cluster.nodes if each != primary)
+        other, last = (node_id for node_id in cluster.nodes if node_id != primary)
         cluster.nodes[other].kill()
         url = f"http://127.0.0.1:{numbers[list(cluster.nodes).index(last)]}/v1"
         for path in ("health/service/web", "catalog/services"):

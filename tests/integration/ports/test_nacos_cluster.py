@@ -62,7 +62,7 @@ async def _survive(cluster: Cluster, ports: dict[int, int]) -> None:
                     while (await client.ask("ConfigQueryRequest", **item)).get("content") != "1":
                         await asyncio.sleep(0.05)
                 for service in services:
-                    assert [each["healthy"] for each in await hosts(http, service)] == [True]
+                    assert [host["healthy"] for host in await hosts(http, service)] == [True]
                     await client.register(service, 1001)
                     await client.deregister(service, 1001)
                     assert not await registry.get(service, timeout=60)

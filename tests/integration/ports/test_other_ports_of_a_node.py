@@ -55,7 +55,7 @@ def test_consul_registers_a_service_and_stores_a_key(node: Node) -> None:
     http, url = node.watched.http, f"http://127.0.0.1:{node.ports['consul']}/v1"
     service = {"Name": "users", "Address": "127.0.0.1", "Port": 82}
     http.put(f"{url}/agent/service/register", json=service).raise_for_status()
-    assert [each.port for each in node.registry.get("users")] == [82]
+    assert [instance.port for instance in node.registry.get("users")] == [82]
     wait_until(lambda: len(http.get(f"{url}/health/service/users?passing").json()) == 1)
     http.put(f"{url}/kv/users/limit", content="42").raise_for_status()
     wait_until(lambda: http.get(f"{url}/kv/users/limit?raw").text == "42")
@@ -67,7 +67,7 @@ def test_zookeeper_registers_an_instance(node: Node) -> None:
     client.start(60)
     try:
         client.create("/services/stock/1", b'{"address": "127.0.0.1", "port": 81}', ephemeral=True)
-        assert [each.port for each in node.registry.get("stock")] == [81]
+        assert [instance.port for instance in node.registry.get("stock")] == [81]
     finally:
         client.stop()
         client.close()

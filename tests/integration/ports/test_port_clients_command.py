@@ -35,13 +35,13 @@ def test_the_clients_of_all_nodes_are_joined(tmp_path: Path) -> None:
     try:
         asyncio.run(beat())
         done = run_forked("clients", "-s", cluster.nodes[1].address)
-        rows = [each.split() for each in done.stdout.splitlines()[1:]]
+        rows = [line.split() for line in done.stdout.splitlines()[1:]]
         assert (done.returncode, [e[1] for e in rows]) == (0, ["all", "only-1", "only-2", "only-3"])
         assert "no login, no TLS" in done.stdout
         cluster.nodes[3].kill(signal.SIGKILL)
         done = run_forked("clients", "ONLY", "--json", "-s", cluster.nodes[1].address)
         listed = json.loads(done.stdout)
-        assert [each["application"] for each in listed["clients"]] == ["only-1", "only-2"]
+        assert [client["application"] for client in listed["clients"]] == ["only-1", "only-2"]
         # Once the cluster knows that the node is dead, it has no clients that could be missing.
         assert done.returncode == len(listed["gaps"])
     finally:

@@ -44,11 +44,15 @@ def test_a_new_primary_goes_on_probing(tmp_path: Path) -> None:
             command = await start("register", "orders", "-p", port, *checks)
             try:
                 async with registry.subscribe("orders") as orders:
-                    await until(lambda: any(each.healthy for each in orders.instances), 60.0)
+                    await until(
+                        lambda: any(instance.healthy for instance in orders.instances), 60.0
+                    )
                     rows = (await registry.cluster_status(shards=True)).shards
                     cluster.nodes[rows[shard_of("test", "default", "orders")].primary].kill()
                     status = b"503"
-                    await until(lambda: any(not each.healthy for each in orders.instances), 60.0)
+                    await until(
+                        lambda: any(not instance.healthy for instance in orders.instances), 60.0
+                    )
                 table, _ = await (await start("get", "orders")).communicate()
                 assert b"http critical: HTTP 503; tcp passing" in table
             finally:

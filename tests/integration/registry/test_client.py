@@ -53,7 +53,7 @@ async def next_change(following: ssgovern.Subscription | ssgovern.PrefixSubscrip
 
 
 def ids(instances: tuple[Instance, ...]) -> list[str]:
-    return [each.id for each in instances]
+    return [instance.id for instance in instances]
 
 
 @pytest.mark.stage("smoke")
@@ -106,7 +106,7 @@ def test_a_killed_node_comes_back_unnoticed(node: NodeProcess) -> None:
                     assert found.revision == handle.revision
                 await handle.update(weight=7.0)
                 change = await next_change(orders)
-                assert [each.weight for each in change.changed] == [7.0]
+                assert [instance.weight for instance in change.changed] == [7.0]
                 assert not change.added
                 assert not change.removed
                 assert (await next_change(everything)) == change
@@ -234,5 +234,5 @@ def test_the_blocking_twin_lives_through_a_restart(node: NodeProcess) -> None:
             handle.update(weight=3.0)
             change = orders.next_change(timeout=TIMEOUT_S)
             assert change is not None
-            assert [each.weight for each in change.changed] == [3.0]
+            assert [instance.weight for instance in change.changed] == [3.0]
     assert threading.active_count() == before

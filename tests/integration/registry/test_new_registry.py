@@ -85,13 +85,13 @@ def test_subscribers_of_an_earlier_registry_get_a_snapshot(tmp_path: Path) -> No
             assert status == 200
             assert waited["epoch"] > page["epoch"]
             new = [f"new-{number}" for number in range(5)]
-            assert [each["id"] for each in waited["instances"]] == new
+            assert [instance["id"] for instance in waited["instances"]] == new
             told = first_event(port, SHOP, streamed)
             assert told["event"] == "snapshot"
-            assert [each["id"] for each in told["instances"]] == new
+            assert [instance["id"] for instance in told["instances"]] == new
             found = ask(port, f"{changes}&after={of_many}&wait=20s")[1]
             assert len(found["reset"]) == 256
-            assert [each["id"] for each in found["services"][0]["upserted"]] == new
-            wait_until(lambda: [each.id for each in subscription.instances] == new)
+            assert [document["id"] for document in found["services"][0]["upserted"]] == new
+            wait_until(lambda: [instance.id for instance in subscription.instances] == new)
     finally:
         node.kill()

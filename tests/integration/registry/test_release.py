@@ -34,9 +34,9 @@ async def until_follows(registry: ssgovern.Registry) -> ssgovern.Subscriber:
     """Wait until a subscriber of the service has reported its applied revision."""
     async with asyncio.timeout(60.0):
         while True:
-            for each in (await registry.subscribers("orders")).subscribers:
-                if each.position is not None:
-                    return each
+            for subscriber in (await registry.subscribers("orders")).subscribers:
+                if subscriber.position is not None:
+                    return subscriber
             await asyncio.sleep(0.1)
 
 
@@ -54,7 +54,9 @@ def test_drain_names_a_paused_subscriber(three: Cluster, watcher: subprocess.Pop
             drained = await registry.drain("orders", "10.0.0.1:1", any_owner=True, timeout=3.0)
             assert drained.drained is not None
             assert not drained.complete
-            assert [each.session_id for each in drained.drained.lacking] == [follower.session_id]
+            assert [subscriber.session_id for subscriber in drained.drained.lacking] == [
+                follower.session_id
+            ]
             assert drained.drained.lacking_total == 1
 
             loop = asyncio.get_running_loop()

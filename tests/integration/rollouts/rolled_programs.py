@@ -44,9 +44,9 @@ def scale(folder: Path) -> None:
     service, version = os.environ["ROLLOUT_SERVICE"], os.environ["ROLLOUT_VERSION"]
     wanted = int(os.environ["ROLLOUT_INSTANCES"])
     running = list(folder.glob(f"{service}.{version}.*.pid"))
-    for each in running[wanted:]:
-        os.kill(int(each.suffixes[-2][1:]), signal.SIGKILL)
-        each.unlink()
+    for path in running[wanted:]:
+        os.kill(int(path.suffixes[-2][1:]), signal.SIGKILL)
+        path.unlink()
     for _ in range(wanted - len(running)):
         with (folder / "programs.log").open("ab") as log:
             command = [sys.executable, __file__, "serve", str(folder), service, version]
@@ -61,7 +61,7 @@ def call(_folder: Path, *services: str) -> None:
     import ssgovern.blocking
     import ssgovern.httpx
 
-    outcomes = {each: Counter[str]() for each in services}
+    outcomes = {service: Counter[str]() for service in services}
     is_over = threading.Event()
 
     def keep_calling(service: str) -> None:
@@ -75,7 +75,7 @@ def call(_folder: Path, *services: str) -> None:
         ssgovern.blocking.connect(timeout=120, cache_dir=None, client_name="web") as registry,
         ssgovern.httpx.blocking_client(registry, timeout=60) as http,
     ):
-        threads = [threading.Thread(target=keep_calling, args=(each,)) for each in services]
+        threads = [threading.Thread(target=keep_calling, args=(service,)) for service in services]
         for thread in threads:
             thread.start()
         sys.stdin.read()

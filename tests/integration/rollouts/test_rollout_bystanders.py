@@ -71,7 +71,7 @@ def test_a_warning_names_only_the_ports_at_which_the_service_was_read(place: Pla
     for service in ("read", "unread"):
         place.run(f"rollout start {service} --to v2")
         warnings = place.rollout(service)["warnings"]
-        named[service] = [each["detail"] for each in warnings if each["kind"] == "callers"]
+        named[service] = [warning["detail"] for warning in warnings if warning["kind"] == "callers"]
     assert named == {"read": ["port consul"], "unread": []}
 
 
@@ -146,7 +146,7 @@ def test_a_rollback_disables_dubbo_in_a_group_of_its_own(
     place.run(f"rollout abort {service} -g shop")
     rollout = partial(place.rollout, service, "shop")
     wait_until(lambda: rollout()["state"] == "rolled-back", rollout, 120)
-    assert [e.port for each in ("shop", other) for e in get(group=each) if not e.enabled] == ports
+    assert [e.port for group in ("shop", other) for e in get(group=group) if not e.enabled] == ports
 
 
 def test_a_split_in_the_way_is_named(place: Place) -> None:
@@ -170,7 +170,7 @@ def test_the_members_of_a_lane_are_neither_old_nor_disabled(place: Place) -> Non
     place.run("rollout abort orders")
 
     def disabled() -> list[int]:
-        return [each.port for each in place.registry.get("orders") if not each.enabled]
+        return [instance.port for instance in place.registry.get("orders") if not instance.enabled]
 
     wait_until(lambda: bool(disabled()), disabled, 120)
     assert disabled() == [2]

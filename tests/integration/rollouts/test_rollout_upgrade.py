@@ -59,9 +59,9 @@ class Upgrade:
         subprocess.run(self.scale, env=self._env | wanted, check=True)
 
     def _stop_services(self) -> None:
-        for each in self._folder.glob("*.pid"):
+        for path in self._folder.glob("*.pid"):
             with suppress(ProcessLookupError):
-                os.kill(int(each.suffixes[-2][1:]), signal.SIGKILL)
+                os.kill(int(path.suffixes[-2][1:]), signal.SIGKILL)
 
     def spawn(self, *command: str) -> subprocess.Popen[bytes]:
         pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -108,14 +108,16 @@ def test_a_running_rollout_survives_the_upgrade(site: Upgrade, tmp_path: Path) -
     rollout, commands = f"{service}/rollout", "namespaces/default/rollouts/default/commands"
 
     async def program() -> None:
-        await site.until(OLD, service, lambda it: it["instances"])
+        await site.until(OLD, service, lambda status: status["instances"])
         caller = site.spawn(sys.executable, PROGRAMS, "call", str(tmp_path), "orders")
         await site.until(
-            OLD, "telemetry/services", lambda it: any(e["calls"] >= 40 for e in it["services"])
+            OLD,
+            "telemetry/services",
+            lambda status: any(e["calls"] >= 40 for e in status["services"]),
         )
         options = *PLAN.split(), "--json", "--exec", shlex.join(site.scale)
         job = site.old_command("rollout", "start", "orders", *options)
-        await site.until(OLD, rollout, lambda it: it["state"] == "judging")
+        await site.until(OLD, rollout, lambda status: status["state"] == "judging")
         await site.ask(OLD, commands, service="orders", command="hold")
 
         async with site.cluster.connect() as admin:
@@ -130,7 +132,7 @@ def test_a_running_rollout_survives_the_upgrade(site: Upgrade, tmp_path: Path) -
                 await site.upgrade(admin, number)
             await drive_on(NEW)
             await site.ask(NEW, commands, service="orders", command="promote")
-            await site.until(NEW, rollout, lambda it: it["state"] == "held")
+            await site.until(NEW, rollout, lambda status: status["state"] == "held")
             # The counts grow every ten seconds, so two answers can be of different records.
             async with asyncio.timeout(60):
                 while not (shown := await site.ask(OLD, rollout)) or shown != await site.ask(
@@ -140,7 +142,7 @@ def test_a_running_rollout_survives_the_upgrade(site: Upgrade, tmp_path: Path) -
 
             await drive_on(OLD)
             await site.ask(NEW, commands, service="orders", command="promote")
-            await site.until(OLD, rollout, lambda it: it["percent"] == 50)
+            await site.until(OLD, rollout, lambda status: status["percent"] == 50)
             await site.upgrade(admin, OLD)
 
         printed, _ = await asyncio.to_thread(job.communicate, timeout=WAIT_S)

@@ -82,7 +82,7 @@ class Shop:
                 (file := folder / f"{service}.json").write_text('{"mode": "well"}')
                 self.run("config", "publish", str(file))
             self.scale(service, "v1", 2 if "tuned" in service else 1)
-        until(lambda: sum(len(self.instances(each)) for each in SERVICES) == 8)
+        until(lambda: sum(len(self.instances(name)) for name in SERVICES) == 8)
         command = [sys.executable, PROGRAMS, "call", str(folder), *SERVICES]
         pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.caller = stack.enter_context(subprocess.Popen(command, env=self._env, **pipes))
@@ -92,16 +92,16 @@ class Shop:
     def _has_baselines(self) -> bool:
         """A baseline needs 20 calls, and the first interval may end just after the first call."""
         counted = self.get("telemetry/services").get("services", ())
-        return {each["service"] for each in counted if each["calls"] >= 40} >= {*SERVICES}
+        return {service["service"] for service in counted if service["calls"] >= 40} >= {*SERVICES}
 
     def _stop_services(self) -> None:
-        for each in self.folder.glob("*.pid"):
+        for path in self.folder.glob("*.pid"):
             with suppress(ProcessLookupError):
-                os.kill(int(each.suffixes[-2][1:]), signal.SIGKILL)
+                os.kill(int(path.suffixes[-2][1:]), signal.SIGKILL)
 
     def scale(self, service: str, version: str, instances: int) -> None:
         wanted = {"SERVICE": service, "VERSION": version, "INSTANCES": str(instances)}
-        env = self._env | {f"ROLLOUT_{name}": each for name, each in wanted.items()}
+        env = self._env | {f"ROLLOUT_{name}": value for name, value in wanted.items()}
         subprocess.run(shlex.split(self.script), env=env, check=True)
 
     def run(self, *arguments: str, typed: str = "") -> str:
@@ -150,10 +150,10 @@ class Shop:
         return found.get("instances", [])
 
     def causes(self, service: str) -> list[str]:
-        return [each["cause"] for each in self.rollout(service)["events"] if each["cause"]]
+        return [event["cause"] for event in self.rollout(service)["events"] if event["cause"]]
 
     def told(self) -> bytes:
-        return b"".join(each.body for each in self.receiver.posts)
+        return b"".join(post.body for post in self.receiver.posts)
 
     def reach(self, service: str, state: str) -> None:
         until(lambda: self.rollout(service).get("state") == state)
@@ -262,8 +262,8 @@ def test_another_node_goes_on_when_the_driver_is_killed_in_every_state(shop: Sho
             shop.run("rollout", "hold", "driven")
             for state, service in services.items():
                 shop.reach(service, state)
-            until(lambda: not all(each["enabled"] for each in shop.instances("driven")))
-            assert [shop.rollout(each)["state"] for each in services.values()] == [*services]
+            until(lambda: not all(instance["enabled"] for instance in shop.instances("driven")))
+            assert [shop.rollout(name)["state"] for name in services.values()] == [*services]
             shop.cluster.nodes[asyncio.run(primary())].kill()
             del held
 
@@ -279,7 +279,7 @@ def test_another_node_goes_on_when_the_driver_is_killed_in_every_state(shop: Sho
         for state, service in services.items():
             code, said = shop.ended(service)
             assert code == (state == "reverting"), said
-    until(lambda: all(shop.rollout(each).get("is_tidy") for each in services.values()))
+    until(lambda: all(shop.rollout(name).get("is_tidy") for name in services.values()))
     assert "rolled back: aborted" in shop.run("rollout", "history", idle["reverting"])
 
 
@@ -291,7 +291,7 @@ def test_the_pipeline_job_can_be_run_again(shop: Shop) -> None:
         return shop.run(*command)
 
     def running() -> list[str]:
-        return sorted(each.suffixes[0][1:] for each in shop.folder.glob("piped.*.pid"))
+        return sorted(path.suffixes[0][1:] for path in shop.folder.glob("piped.*.pid"))
 
     once = shlex.quote(str(shop.folder / "failed-once"))
     flaky = f"if [ -e {once} ]; then {shop.script}; else touch {once}; exit 1; fi"
@@ -307,7 +307,7 @@ def test_the_pipeline_job_can_be_run_again(shop: Shop) -> None:
     assert "ss-govern rollout admit piped v2" in shop.run("rollout", "status", "piped")
     shop.scale("piped", "v1", 0)
     shop.scale("piped", "v2", 0)
-    until(lambda: not any(each["healthy"] for each in shop.instances("piped")))
+    until(lambda: not any(instance["healthy"] for instance in shop.instances("piped")))
     assert "rollout 3 to v3: promoted" in job("v3")
     assert (running(), shop.rollout("piped")["old_versions"]) == (["v3"], ["v1"])
     assert shop.rollout("piped")["kept_out"] == ["v2"], "a version that was not judged bars nobody"
@@ -329,7 +329,7 @@ def test_a_good_version_is_promoted_without_a_failed_call(shop: Shop) -> None:
         shop.ended(service)
     output, _ = shop.caller.communicate(timeout=WAIT_S)
     outcomes = json.loads(output)
-    assert [{*outcomes[each]} for each in ("good", "tuned", "slow")] == [{"200"}] * 3
+    assert [{*outcomes[name]} for name in ("good", "tuned", "slow")] == [{"200"}] * 3
     assert {*outcomes["failing"]} == {*outcomes["driven"]} == {"200", "500"}
 
 

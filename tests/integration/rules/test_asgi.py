@@ -86,18 +86,18 @@ def test_a_rolling_restart_loses_no_call(node: NodeProcess, server: str) -> None
             ssgovern.connect(node.address, timeout=60.0) as registry,
             calling(registry, "payments", ports, "/pay") as callers,
         ):
-            for port, each in servers.items():
+            for port, running in servers.items():
                 await callers.until_called(ports)
-                await asyncio.to_thread(each.stop)
+                await asyncio.to_thread(running.stop)
                 await callers.until_called(ports - {port})
-                each.start()
+                running.start()
             await callers.until_called(ports)
             assert not callers.faults, (callers.faults[:5], callers.answered)
 
-    for each in servers.values():
-        each.start()
+    for running in servers.values():
+        running.start()
     try:
         asyncio.run(program())
     finally:
-        for each in servers.values():
-            each.stop()
+        for running in servers.values():
+            running.stop()

@@ -122,7 +122,7 @@ def test_unknown_hosts_are_external_until_they_appear(
             await admin.register("late", port=1005, group="other")
             await publish(admin, "ruled", "switch", SWITCH)
             await until(lambda: not (late.is_external or dotted.is_external or ruled.is_external))
-            assert [called(each) for each in (late, dotted, ruled)] == [1003, 1004, 418]
+            assert [called(target) for target in (late, dotted, ruled)] == [1003, 1004, 418]
             assert called(await found(governor, "other@@late")) == 1005
 
             for number in range(40):
@@ -206,7 +206,9 @@ def test_an_http_probe_brings_an_instance_back(
             called(target, 500)
             await until(lambda: len(asked) >= 3)
             called(target, 200)
-            assert [each.subject for each in governor.state().ejected] == [f"127.0.0.1:{port}"]
+            assert [breaker.subject for breaker in governor.state().ejected] == [
+                f"127.0.0.1:{port}"
+            ]
             status[0] = b"204"
             await until(lambda: "is back: GET /health succeeded" in caplog.text)
             assert not governor.state().ejected
@@ -223,9 +225,9 @@ def test_threads_and_loops_share_a_blocking_client(node: NodeProcess) -> None:
         governor = governor_of(registry)
         lookups = [pool.submit(governor.find_blocking, "shared") for _ in range(8)]
         target = asyncio.run(governor.find("shared"))
-        assert all(each.result() is target for each in lookups)
+        assert all(lookup.result() is target for lookup in lookups)
         wait_until(lambda: called(target) == 1008)
-        assert {each.caller for each in governor.counts.drain()} == {"batch"}
+        assert {series.caller for series in governor.counts.drain()} == {"batch"}
 
 
 def test_a_blocking_lookup_does_not_deadlock_its_own_loop(node: NodeProcess) -> None:

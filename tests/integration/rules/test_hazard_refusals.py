@@ -107,8 +107,10 @@ class Place:
 
     def faults(self) -> set[str]:
         findings = json.loads(run_forked("doctor", "--json", env=self.node.env).stdout)["findings"]
-        own = (it for it in findings if f" {self.namespace}/" in it["problem"])
-        return {it["check"] for it in own if it["level"] != "advice"} - {"gateway-missing"}
+        own = (finding for finding in findings if f" {self.namespace}/" in finding["problem"])
+        return {finding["check"] for finding in own if finding["level"] != "advice"} - {
+            "gateway-missing"
+        }
 
     def refusal_of(self, response: httpx.Response) -> str:
         return "" if response.is_success else response.text
@@ -187,7 +189,9 @@ def place(node: Node) -> Iterator[Place]:
 
 
 def test_every_hazard_has_a_case() -> None:
-    assert HARMS.keys() == {code for code, it in SEVERITIES.items() if it is not Severity.LOSS}
+    assert HARMS.keys() == {
+        code for code, severity in SEVERITIES.items() if severity is not Severity.LOSS
+    }
 
 
 @pytest.mark.parametrize("code", HARMS)
@@ -205,7 +209,7 @@ def test_only_its_own_code_lets_a_hazard_through(place: Place, interface: str, c
 
     def is_audited() -> bool:
         entries = place.http.get("/api/v1/audit", params={"page_size": 10}).json()["entries"]
-        own = (it for it in entries if it["subject"].startswith(f"{place.namespace}/"))
+        own = (entry for entry in entries if entry["subject"].startswith(f"{place.namespace}/"))
         changes = (change for entry in own for change in entry["changes"])
         return {"name": "accepted", "before": "", "after": code} in changes
 

@@ -40,7 +40,7 @@ class Mistake(NamedTuple):
 
 def rule(kind: str, service: str, fields: str, *earlier: Mistake) -> Mistake:
     text = f"{{kind: {kind}, service: {service}, rules: [{{{fields}}}]}}"
-    return Mistake((*(each for one in earlier for each in one.texts), text))
+    return Mistake((*(wording for mistake in earlier for wording in mistake.texts), text))
 
 
 _SPLIT = "split: [{to: {version: v1}, weight: 1}, {to: {version: 'v*'}, weight: 1}]"
@@ -69,10 +69,10 @@ MISTAKES = {
     "dubbo-group": Mistake(("a=1",), "dubbo.properties"),
     "dubbo-rule": Mistake(("tag: []",), "shop.tag-router"),
 }
-WANTED = {(each.item(), code) for code, each in MISTAKES.items()} | {
+WANTED = {(mistake.item(), code) for code, mistake in MISTAKES.items()} | {
     ("shop.tag-router", "dubbo-group")
 }
-OF_RULES = {each for each in WANTED if each[0].startswith("@")}
+OF_RULES = {entry for entry in WANTED if entry[0].startswith("@")}
 Warned = set[tuple[str, str]]
 
 
@@ -101,9 +101,9 @@ class Interfaces:
         return done.stderr if code else done.stdout
 
     def files(self, *, only_rules: bool = False) -> Path:
-        for each in (e for e in MISTAKES.values() if not (only_rules and e.name)):
-            (path := self.folder / each.item()).parent.mkdir(exist_ok=True)
-            path.write_text(each.texts[-1])
+        for mistake in (e for e in MISTAKES.values() if not (only_rules and e.name)):
+            (path := self.folder / mistake.item()).parent.mkdir(exist_ok=True)
+            path.write_text(mistake.texts[-1])
         return self.folder
 
     def page(self, item: str) -> str:
@@ -120,7 +120,7 @@ def in_json(*answers: str) -> Warned:
 
 def in_page(item: str, response: httpx.Response) -> Warned:
     codes = re.findall(r'data-warning="([\w-]+)"', response.raise_for_status().text)
-    return {(item, each) for each in codes}
+    return {(item, code) for code in codes}
 
 
 @pytest.fixture(scope="module")
@@ -141,17 +141,19 @@ def interfaces(node: tuple[NodeProcess, tuple[int, int]], tmp_path: Path) -> Ite
         for port, service in enumerate(("orders", "mixed", "mixed", "streams"), 1):
             metadata = {"protocol": "grpc"} if port > 2 else {}
             registry.register(service, host="127.0.0.1", port=port, version="v1", metadata=metadata)
-        for each in MISTAKES.values():
-            for text in each.texts[:-1]:
-                registry.configuration.publish(each.item(text), text)
+        for mistake in MISTAKES.values():
+            for text in mistake.texts[:-1]:
+                registry.configuration.publish(mistake.item(text), text)
         with closing((made := Interfaces(*node, registry, tmp_path)).http):
             yield made
 
 
 def test_the_sdk(interfaces: Interfaces) -> None:
     for ask in (interfaces.items.review, lambda *given: interfaces.items.publish(*given).warnings):
-        warnings = [e for each in MISTAKES.values() for e in ask(each.item(), each.texts[-1])]
-        assert {(each.item, each.code) for each in warnings} == WANTED
+        warnings = [
+            e for mistake in MISTAKES.values() for e in ask(mistake.item(), mistake.texts[-1])
+        ]
+        assert {(warning.item, warning.code) for warning in warnings} == WANTED
 
 
 @pytest.mark.parametrize("more", [(), ("--as-release", "one")])
@@ -175,7 +177,7 @@ def test_config_publish(interfaces: Interfaces) -> None:
     ]
     assert "[dubbo-rule]" in interfaces.run(*commands[-1], "--strict", code=1)
     assert ("shop.tag-router", "dubbo-rule") in in_json(interfaces.run(*commands[-1], "--dry-run"))
-    assert in_json(*(interfaces.run(*each) for each in commands)) == WANTED
+    assert in_json(*(interfaces.run(*command) for command in commands)) == WANTED
 
 
 @pytest.mark.parametrize("as_rules", [True, False])
@@ -189,21 +191,21 @@ def test_the_http_api(interfaces: Interfaces, *, as_rules: bool) -> None:
         ).text
 
     for dry_run in (True, False):
-        assert in_json(*(send(each, dry_run=dry_run) for each in MISTAKES.values())) == WANTED
+        assert in_json(*(send(mistake, dry_run=dry_run) for mistake in MISTAKES.values())) == WANTED
 
 
 def test_the_editors_of_the_console(interfaces: Interfaces) -> None:
     of_items, of_rules = Warned(), Warned()
-    for each in MISTAKES.values():
+    for mistake in MISTAKES.values():
         item, form = (
-            each.item(),
-            {"content": each.texts[-1], "type": "text" if each.name else "yaml"},
+            mistake.item(),
+            {"content": mistake.texts[-1], "type": "text" if mistake.name else "yaml"},
         )
         of_items |= in_page(
             item, interfaces.http.post(f"/review{interfaces.page(item)}", data=form)
         )
-        if not each.name:
-            service, kind, _ = check_text(each.texts[-1]).name
+        if not mistake.name:
+            service, kind, _ = check_text(mistake.texts[-1]).name
             path = f"/review/rules/{interfaces.namespace}/default/{service}?kind={kind}"
             of_rules |= in_page(item, interfaces.http.post(path, data=form))
     assert (of_items, of_rules) == (WANTED, OF_RULES)
@@ -211,9 +213,9 @@ def test_the_editors_of_the_console(interfaces: Interfaces) -> None:
 
 def test_the_nacos_port_by_way_of_the_page_and_doctor(interfaces: Interfaces) -> None:
     shown = Warned()
-    for each in MISTAKES.values():
-        interfaces.through_nacos(each.item(), each.texts[-1])
-        shown |= in_page(each.item(), interfaces.http.get(interfaces.page(each.item())))
+    for mistake in MISTAKES.values():
+        interfaces.through_nacos(mistake.item(), mistake.texts[-1])
+        shown |= in_page(mistake.item(), interfaces.http.get(interfaces.page(mistake.item())))
     assert shown == WANTED
     findings = json.loads(run_forked("doctor", "-s", interfaces._node.address, "--json").stdout)[
         "findings"
@@ -248,7 +250,7 @@ def test_a_dropped_trial_a_misplaced_item_and_a_stated_intent(interfaces: Interf
     publish("a: 1")
     publish("a: 2", audience=ssgovern.Audience(percent=5))
     assert interfaces.items.review("a.yaml", "a: 2") == ()
-    assert [each.code for each in publish("a: 3").warnings] == ["trial-dropped"]
+    assert [warning.code for warning in publish("a: 3").warnings] == ["trial-dropped"]
     assert [e.code for e in publish("a: 1", group="DEFAULT_GROUP").warnings] == ["nacos-group"]
     meant = rule("entry", "g4", "forward: mixed, note: mixed-protocols")
     assert interfaces.items.review(meant.item(), meant.texts[-1]) == ()

@@ -45,7 +45,9 @@ def site() -> Iterator[Site]:
 
 def status_of(site: Site, service: str, kind: str) -> dict[str, Any]:
     statuses = json.loads(site.run(f"rules followers {service} --json"))["statuses"]
-    return next(dict(each) for each in statuses if each["rule"].startswith(f"{service}.{kind}#"))
+    return next(
+        dict(status) for status in statuses if status["rule"].startswith(f"{service}.{kind}#")
+    )
 
 
 def run(site: Site, service: str, port: int, *options: object, sdk: bool = False) -> Command:
@@ -85,15 +87,15 @@ def test_a_limit_is_enforced_only_by_the_instances_that_refuse_calls(site: Site)
             run(site, "mail", sdk, sdk=True),
             run(site, "mail", proxied, "--proxy", "--proxy-port", inbound),
         ]
-        for each in started:
-            stack.callback(each.says("takes calls").end)
+        for command in started:
+            stack.callback(command.says("takes calls").end)
         # No request has reached the SDK's instance yet.
         wait_until(lambda: len(status_of(site, "mail", "limit")["enforcing"]) == 2)
         found = status_of(site, "mail", "limit")
         assert found["status"] == "partly-enforced"
         assert {e.split(" at ")[0] for e in found["enforcing"]} == {"mail", "mail (proxy)"}
         assert [e["processes"] for e in found["shortfalls"]] == [[f"mail at 127.0.0.1:{plain}"]]
-        assert [admitted(each) for each in (plain, sdk, inbound)] == [5, 2, 2]
+        assert [admitted(port) for port in (plain, sdk, inbound)] == [5, 2, 2]
 
         unguarded.end()
         assert "mail.limit#all: enforced by mail" in site.apply(limit)
@@ -202,5 +204,7 @@ def test_a_route_that_a_rollout_overrides_is_not_reported_as_enforced(site: Site
     assert "overridden" not in site.apply(pin)
     site.apply(hold)
     statuses = json.loads(site.run("rules followers cart --json"))["statuses"]
-    assert {each["rule"]: each["status"] for each in statuses}["cart.route#pin"] == "overridden"
+    assert {status["rule"]: status["status"] for status in statuses}[
+        "cart.route#pin"
+    ] == "overridden"
     assert "cart.route#pin: overridden" in site.apply(pin)

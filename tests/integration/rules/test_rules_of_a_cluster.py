@@ -94,9 +94,9 @@ def test_rules_reach_a_reader_with_their_instances(tmp_path: Path) -> None:
                 target, early = await Governor(reader).find("orders"), []
 
                 def check_order() -> None:
-                    known = {each.version for each in target.instances}
+                    known = {instance.version for instance in target.instances}
                     routed = (rule.to[0][1][0] for rule in target.rules.routes)
-                    early.extend(each for each in routed if each not in known)
+                    early.extend(value for value in routed if value not in known)
 
                 for number in range(1, 31):
                     if number == 15:
@@ -111,7 +111,7 @@ def test_rules_reach_a_reader_with_their_instances(tmp_path: Path) -> None:
                     check_order()
                 await until(lambda: feed.versions[ROUTE].version == published.version, 60.0)
                 assert early == []
-                newest = max(each.revision for each in orders.instances)
+                newest = max(instance.revision for instance in orders.instances)
                 assert newest == feed.versions[ROUTE].service_revision < published.revision
                 await feed.close()
 

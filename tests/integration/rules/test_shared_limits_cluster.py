@@ -14,11 +14,11 @@ from support.clusters import Cluster
 async def _through_a_kill(cluster: Cluster) -> Comparison:
     async with asyncio.timeout(200), real(cluster, 1000, [500, 1000, 1500]) as service:
         await asyncio.sleep(2.0)
-        for each in service.instances:
-            each.is_shared_again.clear()
+        for instance in service.instances:
+            instance.is_shared_again.clear()
         service.primary.kill()
-        for each in service.instances:
-            await each.is_shared_again.wait()
+        for instance in service.instances:
+            await instance.is_shared_again.wait()
         await asyncio.sleep(1.0)
     return service.trace.compare(service.began, time.monotonic())
 

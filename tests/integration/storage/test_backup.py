@@ -45,7 +45,9 @@ async def listed(registry: ssgovern.Registry) -> dict[str, set[str]]:
     """Return the ids of all instances of the load, by service."""
     found: dict[str, set[str]] = {}
     for number in range(12):
-        found[f"orders-{number}"] = {one.id for one in await registry.get(f"orders-{number}")}
+        found[f"orders-{number}"] = {
+            instance.id for instance in await registry.get(f"orders-{number}")
+        }
     return found
 
 
@@ -167,14 +169,14 @@ def test_clients_resynchronize_after_a_restore(nodes: list[NodeProcess], tmp_pat
                 await commanded("restore", file, "--data-dir", new)
                 running(new, nodes, port=node.port)
                 await until(lambda: ids(orders) == ["a", "b", "c"], 60)
-                found = sorted(one.id for one in await registry.get("orders"))
+                found = sorted(instance.id for instance in await registry.get("orders"))
                 assert found == ["a", "b", "c"]
 
     asyncio.run(program())
 
 
 def ids(subscription: Any) -> list[str]:
-    return sorted(one.id for one in subscription.instances)
+    return sorted(instance.id for instance in subscription.instances)
 
 
 def damage(data_dir: Path, log: str = "wal", at: int = 0) -> None:

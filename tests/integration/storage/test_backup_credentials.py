@@ -65,7 +65,9 @@ class Place:
 
     def is_reported(self):
         findings = json.loads(self.attempt("doctor --json").stdout)["findings"]
-        return ("restored-access", "warning") in [(it["check"], it["level"]) for it in findings]
+        return ("restored-access", "warning") in [
+            (finding["check"], finding["level"]) for finding in findings
+        ]
 
 
 @pytest.fixture

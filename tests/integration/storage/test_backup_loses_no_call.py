@@ -78,11 +78,11 @@ def test_the_sdk_keeps_its_instances(shop: Shop) -> None:
         ):
 
             def available() -> list[int]:
-                return [each.port for each in orders.instances if each.available]
+                return [instance.port for instance in orders.instances if instance.available]
 
             await asyncio.to_thread(shop.restore)
             await until(lambda: len(orders.instances) == 6 and not fresh.stale_since)
-            assert (available(), [each.port for each in fresh.instances]) == ([*NEW], [71])
+            assert (available(), [instance.port for instance in fresh.instances]) == ([*NEW], [71])
             shop.register("orders", 91)
             shop.disable("orders", 91)
             await until(lambda: available() == [92, 93])
@@ -108,7 +108,7 @@ def test_the_sdk_drops_instances_that_never_return(
             registry.subscribe("orders") as orders,
         ):
             await asyncio.to_thread(shop.restore)
-            await until(lambda: [each.port for each in orders.instances] == [*OLD])
+            await until(lambda: [instance.port for instance in orders.instances] == [*OLD])
 
     asyncio.run(main())
 
@@ -122,7 +122,11 @@ def test_an_owner_claims_its_instance_even_if_it_expects_none(shop: Shop) -> Non
     assert statuses[0] in (200, 201)
     assert statuses[1] == 412
     with ssgovern.blocking.connect(shop.node.address, timeout=60) as registry:
-        assert [is_unclaimed(each) for each in registry.get("orders")] == [False, True, True]
+        assert [is_unclaimed(instance) for instance in registry.get("orders")] == [
+            False,
+            True,
+            True,
+        ]
 
 
 def test_an_alarm_counts_the_instances_whose_owners_may_yet_return(shop: Shop) -> None:
@@ -186,7 +190,7 @@ def test_nacos_subscribers_get_no_list_until_the_providers_are_back(shop: Shop) 
             assert shop.get("nacos", "/nacos/v1/ns/instance/list?serviceName=orders").is_error
             shop.register("orders", 92, 93)
             hosts = (await client.pushed())["serviceInfo"]["hosts"]
-            assert [each["port"] for each in hosts if each["healthy"]] == [*NEW]
+            assert [host["port"] for host in hosts if host["healthy"]] == [*NEW]
         await until(lambda: len(asyncio.all_tasks()) == 1)
 
     run_clients(main())
@@ -209,9 +213,9 @@ def test_the_other_ports_withhold_a_list_until_an_operator_disables_an_instance(
         zookeeper.stop()
         zookeeper.close()
     polled = shop.poll("earlier")[0]["instances"]
-    assert [each["port"] for each in polled if each["healthy"]] == [91]
+    assert [instance["port"] for instance in polled if instance["healthy"]] == [91]
     listed = shop.get("consul", "/v1/health/service/orders?passing").json()
-    assert [each["Service"]["Port"] for each in listed] == [91]
+    assert [entry["Service"]["Port"] for entry in listed] == [91]
 
 
 @pytest.mark.parametrize("returning", [(), (94,), (91,)], ids=["nobody", "disabled", "one"])
@@ -235,7 +239,7 @@ def test_an_instance_that_the_backup_has_disabled_releases_no_list(
 
     shop.register("orders", 91, 92)
     wait_until(lambda: consul().is_success)
-    assert [each["Service"]["Port"] for each in consul().json()] == [91, 92]
+    assert [entry["Service"]["Port"] for entry in consul().json()] == [91, 92]
 
 
 def test_an_operator_can_disable_a_whole_service(shop: Shop) -> None:
@@ -266,7 +270,7 @@ def test_eureka_clients_get_only_deltas(shop: Shop) -> None:
     shop.disable("orders", 81)
     assert shop.get("eureka", "/eureka/apps").is_server_error
     delta = shop.get("eureka", "/eureka/apps/delta").json()["applications"]["application"]
-    statuses = {each["port"]["$"]: each["status"] for each in delta[0]["instance"]}
+    statuses = {instance["port"]["$"]: instance["status"] for instance in delta[0]["instance"]}
     assert statuses == {81: "DOWN", 91: "UP"}
 
 
@@ -282,7 +286,9 @@ def test_a_bridge_exports_what_it_exported_before(shop: Shop) -> None:
 
             async def available() -> list[int]:
                 listed = await ours.read(NameFilter())
-                return sorted(each.instance.port for each in listed if each.instance.available)
+                return sorted(
+                    instance.instance.port for instance in listed if instance.instance.available
+                )
 
             assert await available() == [71, *NEW]
             await asyncio.to_thread(shop.restore)

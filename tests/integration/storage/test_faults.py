@@ -59,7 +59,7 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path) -> None:
                 await fill(registry, held)
             assert len(held) > 100
             assert "no space" in (await registry.status()).writes_refused
-            assert sorted(held) == [one.id for one in await registry.get("orders")]
+            assert sorted(held) == [instance.id for instance in await registry.get("orders")]
 
             subprocess.run(["mount", "-o", "remount,size=32M", str(small_disk)], check=True)
             one = await registry.register("orders", host="h", port=60_000, timeout=30.0)
@@ -68,7 +68,9 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path) -> None:
 
             node.kill(signal.SIGKILL)
             node.start()
-            assert {*held} <= {one.id for one in await registry.get("orders", timeout=30.0)}
+            assert {*held} <= {
+                instance.id for instance in await registry.get("orders", timeout=30.0)
+            }
 
     try:
         asyncio.run(program())
@@ -92,7 +94,7 @@ def test_a_node_that_is_killed_on_a_full_disk_starts_there(small_disk: Path) -> 
                 SmallDisk(small_disk, "3M").fill()
                 node.start()
                 found = await registry.get("orders", timeout=30.0)
-                assert sorted(held) == [one.id for one in found]
+                assert sorted(held) == [instance.id for instance in found]
                 with pytest.raises(DiskFullError):
                     await registry.register("orders", host="h", port=60_000, timeout=1.0)
                 assert "no space" in (await registry.status()).writes_refused
@@ -102,7 +104,9 @@ def test_a_node_that_is_killed_on_a_full_disk_starts_there(small_disk: Path) -> 
                 while (await registry.status()).writes_refused:
                     await asyncio.sleep(0.05)
             one = await registry.register("orders", host="h", port=60_000, timeout=30.0)
-            assert {*held, one.instance.id} == {one.id for one in await registry.get("orders")}
+            assert {*held, one.instance.id} == {
+                instance.id for instance in await registry.get("orders")
+            }
 
     try:
         asyncio.run(program())

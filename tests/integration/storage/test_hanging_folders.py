@@ -56,7 +56,7 @@ def test_the_node_serves_while_all_its_other_folders_hang(tmp_path: Path) -> Non
             registry.configuration.publish("db", "hush", secret=True)
 
             def spared() -> set[str]:
-                return {*named, "tls"} - {each.stem for each in tmp_path.glob("*.hung")}
+                return {*named, "tls"} - {path.stem for path in tmp_path.glob("*.hung")}
 
             wait_until(lambda: not spared(), spared)
             report = run_forked(

@@ -80,7 +80,7 @@ def test_acknowledged_writes_survive_kills_under_load(node: NodeProcess) -> None
             there: set[tuple[str, str]] = set()
             for number in range(SERVICES):
                 service = f"orders-{number}"
-                there |= {(service, one.id) for one in await reader.get(service)}
+                there |= {(service, instance.id) for instance in await reader.get(service)}
         lost = [place for place in ledger.present if place not in there]
         resurrected = [place for place in ledger.absent if place in there]
         assert not lost, f"{len(lost)} of {len(ledger.present)} lost: {lost[:5]}"

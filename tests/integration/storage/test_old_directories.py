@@ -70,7 +70,7 @@ async def check_content(registry: ssgovern.Registry, version: str) -> None:
             assert len(await registry.configuration.history("orders.json")) == 2
         if format_of(version) >= 4:
             kept = await registry.configuration.history("purged.yaml")
-            assert [each.version for each in kept] == [2]
+            assert [config_version.version for config_version in kept] == [2]
         if format_of(version) >= 3:
             [checked] = await registry.get("checked")
             ttl, http = checked.checks
@@ -80,17 +80,17 @@ async def check_content(registry: ssgovern.Registry, version: str) -> None:
         if format_of(version) >= 9:
             assert not await registry.get("drained")
             await registry.register("drained", port=80, instance_id="drained")
-            assert [each.enabled for each in await registry.get("drained")] == [False]
-        found = {each.id: each for each in await registry.get("orders")}
+            assert [instance.enabled for instance in await registry.get("drained")] == [False]
+        found = {instance.id: instance for instance in await registry.get("orders")}
         assert sorted(found) == ["a", "b"]
-        assert {each.weight for each in found.values()} == {50.0}
+        assert {instance.weight for instance in found.values()} == {50.0}
         assert dict(found["a"].metadata) == {"lane": "gray"}
         assert (found["a"].enabled, found["b"].enabled) == (True, False)
         [leased] = await registry.get("billing")
         assert leased.lease_ms == 3_600_000
         await registry.update("orders", "a", weight=5.0, any_owner=True)
         await registry.register("orders", port=9000, host="10.0.0.9", instance_id="new")
-        found = {each.id: each for each in await registry.get("orders")}
+        found = {instance.id: instance for instance in await registry.get("orders")}
         assert sorted(found) == ["a", "b", "new"]
         assert found["a"].weight == 5.0
 
@@ -139,7 +139,7 @@ def check_other_protocols(ports: tuple[int, int], version: str, token: str = "")
     assert (key["Value"], key["Flags"]) == ("NDI=", 7)
     [entry] = get(consul, "/v1/health/service/stock?passing")
     assert entry["Service"]["Tags"] == ["a,b"]
-    assert {each["CheckID"]: each["Notes"] for each in entry["Checks"]}["alive"] == "kept"
+    assert {check["CheckID"]: check["Notes"] for check in entry["Checks"]}["alive"] == "kept"
     info = get(eureka, "/eureka/apps/USERS/e")["instance"]
     assert info["homePageUrl"] == "http://users.example.com/home"
     assert format_of(version) < 5 or info["metadata"]["tier"] == "gold"
@@ -215,7 +215,7 @@ def test_a_stopped_cluster_upgrades_although_a_node_stays_away(
         cluster.kill()
 
 
-@pytest.mark.parametrize("version", [each for each in VERSIONS if format_of(each) >= 3])
+@pytest.mark.parametrize("version", [version for version in VERSIONS if format_of(version) >= 3])
 def test_processes_open_the_rules_that_an_older_version_wrote(
     version: str, tmp_path: Path, unpack: Unpack
 ) -> None:
@@ -227,15 +227,15 @@ def test_processes_open_the_rules_that_an_older_version_wrote(
     async def check() -> None:
         async with ssgovern.connect(machine.address, timeout=60.0) as registry:
             for number in range(8):
-                assert [each.port for each in await registry.get(f"s{number}")] == [80]
+                assert [instance.port for instance in await registry.get(f"s{number}")] == [80]
             nodes = (await until_status(registry, is_whole(2))).nodes
-            assert [(each.node_id, each.machine) for each in nodes] == [(1, "box"), (10_001, "box")]
+            assert [(node.node_id, node.machine) for node in nodes] == [(1, "box"), (10_001, "box")]
             store = RuleStore(registry)
             stored = await store.stored()
             kinds = {"route", "lane", "call", "limit", "breaker", "switch", "alarm"}
-            assert {each.name.kind for each in stored} >= kinds
-            for each in stored:
-                assert each.document == (await store.check(each.version.text)).document
+            assert {document.name.kind for document in stored} >= kinds
+            for document in stored:
+                assert document.document == (await store.check(document.version.text)).document
 
     machine.start()
     try:
@@ -245,7 +245,7 @@ def test_processes_open_the_rules_that_an_older_version_wrote(
 
 
 @pytest.mark.parametrize(
-    "version", [it for it in VERSIONS if (FORMATS / it / "secrets.tar.xz").exists()]
+    "version", [version for version in VERSIONS if (FORMATS / version / "secrets.tar.xz").exists()]
 )
 def test_a_stored_secret_loses_its_history_in_clear(
     version: str, tmp_path: Path, unpack: Unpack
@@ -272,7 +272,7 @@ def test_a_stored_secret_loses_its_history_in_clear(
         node.kill(signal.SIGTERM)
 
 
-@pytest.mark.parametrize("version", [each for each in VERSIONS if format_of(each) >= 5])
+@pytest.mark.parametrize("version", [version for version in VERSIONS if format_of(version) >= 5])
 def test_old_transactions_go_on(version: str, tmp_path: Path, unpack: Unpack) -> None:
     """Unfinished transactions keep their locks and end; `fsck` and `wal` read their entries."""
     unpack(version, "transactions")
@@ -286,15 +286,15 @@ def test_old_transactions_go_on(version: str, tmp_path: Path, unpack: Unpack) ->
         async with ssgovern.connect(node.address, timeout=60.0) as registry:
             coordinator = coordinator_of(registry)
             [locked] = await coordinator.listings("locks", limit=10)
-            assert sorted(each.row for each in locked.locks) == ["snapshot:1", "wal:1"]
+            assert sorted(lock.row for lock in locked.locks) == ["snapshot:1", "wal:1"]
             [listing] = await coordinator.listings("list", limit=10)
             assert listing.total == 8
             for name in ("snapshot", "wal") if format_of(version) >= 6 else ():
                 outcome = await registry.transaction_outcome(f"{name}-answered")
                 assert outcome.results == {"card": "charge"}
             async with working(registry, "db", "stock") as orders:
-                for each in listing.transactions:
-                    status = await coordinator.status(each.status.id, wait_s=30)
+                for observation in listing.transactions:
+                    status = await coordinator.status(observation.status.id, wait_s=30)
                     assert status.state in (pb.COMMITTING, pb.COMMITTED, pb.UNDONE)
             assert orders.count("undo db") == 2
 

@@ -94,7 +94,7 @@ def test_acknowledged_writes_survive_a_power_cut(disk: LoopDisk) -> None:
             node.kill()
             disk.power_on()
             node.start()
-            there = {one.id for one in await registry.get("orders", timeout=60.0)}
+            there = {instance.id for instance in await registry.get("orders", timeout=60.0)}
         lost = [name for name in present if name not in there]
         back = [name for name in absent if name in there]
         assert not lost, f"{len(lost)} of {len(present)} lost: {lost[:5]}"

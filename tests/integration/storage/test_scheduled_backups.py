@@ -28,8 +28,8 @@ def test_a_node_keeps_a_bounded_number_of_private_backups(tmp_path: Path) -> Non
     folder, http = tmp_path / "backups", free_port()
     folder.mkdir()
     others = {folder / "mine.ssgb", folder / "0badc0de-node1-20200101T000000Z.ssgb"}
-    for each in others:
-        each.touch()
+    for path in others:
+        path.touch()
     schedule = ("--backup-dir", str(folder), "--backup-interval-s", "1", "--backup-kept", "1")
     node = NodeProcess(tmp_path / "node", "--telemetry-start", "never", *schedule)
     node.arguments += ("--http-port", str(http), "--backup-free-bytes", "0")
@@ -45,8 +45,8 @@ def test_a_node_keeps_a_bounded_number_of_private_backups(tmp_path: Path) -> Non
         node.kill(signal.SIGTERM)
         written = set(folder.iterdir()) - others
         assert len(written) in (1, 2), "the stop may come between writing and removing"
-        assert all(each.exists() for each in others)
-        assert {each.stat().st_mode & 0o777 for each in written} == {0o600}
+        assert all(path.exists() for path in others)
+        assert {path.stat().st_mode & 0o777 for path in written} == {0o600}
         assert run_forked("backup", str(max(written)), "--verify").returncode == 0
 
         node.arguments += ("--backup-free-bytes", str(1 << 50))

@@ -96,7 +96,7 @@ def brief(node: str, service: str, ca: str = "") -> None:
     request = _requester(node, service, tls=ca or False)
     for _ in sys.stdin:
         request()
-    print([each.name for each in threading.enumerate()])
+    print([thread.name for thread in threading.enumerate()])
 
 
 def closing(node: str) -> None:

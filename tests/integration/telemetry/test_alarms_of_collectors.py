@@ -48,10 +48,11 @@ async def tokens_for(address: str, admin: str) -> list[str]:
         access = AccessAdministration(registry)
         await access.set_role("tips", [("prod", "tips", ["read", "write"])])
         await access.set_role(
-            "approver", [(each, "*", ["config-approve"]) for each in ("ssg-system", "bank")]
+            "approver",
+            [(namespace, "*", ["config-approve"]) for namespace in ("ssg-system", "bank")],
         )
         roles = ("telemetry-collector", "tips")
-        tokens = [(await access.create_token(roles=[each])).token for each in roles]
+        tokens = [(await access.create_token(roles=[role])).token for role in roles]
     async with ssgovern.connect(address, token=tokens[0]) as collector:
         with pytest.raises(PermissionDeniedError):
             await collector.configuration.publish("@a/ssg-rules.call.yaml", "")
@@ -98,9 +99,9 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
             CollectorProcess(tmp_path / name, node.address, "--receivers-file", str(file), log=log)
             for name in "ab"
         ]
-        for each in collectors:
-            each.start(SS_GOVERN_TOKEN=collector_token)
-            stack.callback(each.kill)
+        for collector in collectors:
+            collector.start(SS_GOVERN_TOKEN=collector_token)
+            stack.callback(collector.kill)
 
         def get(path: str, **options: Any) -> Any:
             return http.get(path, params={"namespace": "prod"}, **options).json()
@@ -113,7 +114,7 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
             return answer.raise_for_status().json()
 
         def notices() -> list[str]:
-            return [each["title"] for post in team.posts for each in post.document["notices"]]
+            return [notice["title"] for post in team.posts for notice in post.document["notices"]]
 
         def history() -> list[tuple[str, str, list[str]]]:
             events = get("alarms/history")["events"][::-1]
@@ -129,10 +130,10 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
 
         wait(both_answer)
         times_ms = range(now_ms() - 60_000, now_ms() + 280_000, 10_000)
-        failing = [calls("orders", [2.0] * 10, each, status_class=5) for each in times_ms]
-        for each in collectors:
+        failing = [calls("orders", [2.0] * 10, time_ms, status_class=5) for time_ms in times_ms]
+        for collector in collectors:
             body = report("web", namespace="prod", calls=failing)
-            assert post_report(http, f"http://127.0.0.1:{each.port}", body, admin) == 200
+            assert post_report(http, f"http://127.0.0.1:{collector.port}", body, admin) == 200
         publish(SWITCHES)
         publish(f"kind: alarm\nservice: orders\nrules: [{ERRORS}, {BUSY}]")
         wait(lambda: ("errors", "firing", ["sent"]) in history() and len(history()) == 3)
@@ -143,7 +144,7 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         [victim] = [e for e in collectors if state["http_address"].endswith(f":{e.port}")]
         victim.kill()
         answer = publish(f"kind: alarm\nservice: orders\nrules: [{ERRORS}, {SLOW}]")
-        assert [each["code"] for each in answer["review"]] == [
+        assert [remark["code"] for remark in answer["review"]] == [
             "no-down-alarm",
             "empty-namespace",
             "unknown-receiver",
@@ -162,7 +163,7 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         assert "name: shed, on: false" in switches()
         assert switches().count("on: true") == 1
         assert get("alarms")["evaluator"] not in ("", first)
-        [slow] = [each for each in get("alarms")["rules"] if each["name"] == "slow"]
+        [slow] = [rule for rule in get("alarms")["rules"] if rule["name"] == "slow"]
         assert slow["problem"].endswith("nobody")
 
         options = ("-s", node.address, "-n", "prod", "--token", admin)
@@ -187,7 +188,7 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         for namespace in ("bank", "prod"):
             offered = http.get(f"{console}/choices/{namespace}/tips/receivers").text
             assert ("vault" in offered) == (namespace == "bank")
-        assert {each["service"] for each in get("alarms/history", headers=tips)["events"]} == {
+        assert {event["service"] for event in get("alarms/history", headers=tips)["events"]} == {
             "tips"
         }
         for service, status in (("orders", 403), ("*", 403), ("tips", 200)):

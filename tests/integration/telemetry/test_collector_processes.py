@@ -80,13 +80,13 @@ def tracers(stack: ExitStack, exporters: list[Any]) -> list[Any]:
     for provider, exporter in zip(providers, exporters, strict=True):
         provider.add_span_processor(SimpleSpanProcessor(exporter))
         stack.callback(provider.shutdown)
-    return [each.get_tracer("test") for each in providers]
+    return [tracer_provider.get_tracer("test") for tracer_provider in providers]
 
 
 def report_to_each(node: Watched, states: list[Any], scheme: str = "http", token: str = "") -> None:
-    for each in states:
+    for state in states:
         body = report("shop", calls=[calls("db", [1], now_ms())])
-        assert post_report(node.http, f"{scheme}://{each['http_address']}", body, token) == 200
+        assert post_report(node.http, f"{scheme}://{state['http_address']}", body, token) == 200
 
 
 def test_processes_share_an_address_and_keep_their_history(
@@ -112,14 +112,14 @@ def test_processes_share_an_address_and_keep_their_history(
         """Make a call from each sender; return how many of them the last process has received."""
         nonlocal sent
         before = node.get("status")["collectors"][-1]["stored"]["spans"]
-        for each in senders:
-            each.start_span("GET /", kind=SpanKind.SERVER).end()
+        for sender in senders:
+            sender.start_span("GET /", kind=SpanKind.SERVER).end()
         sent += len(senders)
         return int(node.get("status")["collectors"][-1]["stored"]["spans"] - before)
 
     def check_history() -> None:
         topology = node.get("topology")
-        absent = [each for each in topology["missing"] if not each["down_ms"]]
+        absent = [entry for entry in topology["missing"] if not entry["down_ms"]]
         assert (node.edges()["", "web"], absent) == (sent, [])
         assert len(node.get("traces?limit=1000")["traces"]) == sent
 
@@ -142,11 +142,11 @@ def test_processes_share_an_address_and_keep_their_history(
     assert collector.process is not None
     first = psutil.Process(collector.process.pid)
     [second] = first.children()
-    assert all(0 < send(each) < 24 for each in kinds)
+    assert all(0 < send(kind) < 24 for kind in kinds)
     second.kill()
     wait_until(lambda: has_ended(second))
     missing = node.get("topology")["missing"]
-    assert [each["id"] for each in missing if not each["down_ms"]] == [states[1]["id"]]
+    assert [absent["id"] for absent in missing if not absent["down_ms"]] == [states[1]["id"]]
     send(kinds[0] + kinds[1])
     node.collectors(2)
     for senders in kinds:
@@ -158,7 +158,7 @@ def test_processes_share_an_address_and_keep_their_history(
     wait_until(lambda: has_ended(second))
     collector.start()
     wait_until(lambda: node.get("status").get("missing") == [], collector.log.read_text, 120)
-    assert [each["id"] for each in node.collectors(1)] == [alone["id"]]
+    assert [entry["id"] for entry in node.collectors(1)] == [alone["id"]]
     check_history()
     assert node.edges()["shop", "db"] == 2
     assert not (tmp_path / "own/process-2").exists()
@@ -199,7 +199,7 @@ def test_an_alarm_sees_the_calls_of_all_processes_and_fires_once(
     started(stack, node, tmp_path / "own", "--processes", "2", "--receivers-file", str(file))
     times_ms = range(now_ms() - 60_000, now_ms() + 280_000, 10_000)
     for state in node.collectors(2):
-        body = report("web", calls=[calls("orders", [1.0] * 10, each) for each in times_ms])
+        body = report("web", calls=[calls("orders", [1.0] * 10, time_ms) for time_ms in times_ms])
         assert post_report(node.http, f"http://{state['http_address']}", body) == 200
     api = node.url.removesuffix("telemetry/")
     rule = "{name: busy, when: {metric: rate, above: 1.5}, for: 0s, tell: [ops]}"
@@ -208,7 +208,7 @@ def test_an_alarm_sees_the_calls_of_all_processes_and_fires_once(
 
     def statuses() -> list[str]:
         events = node.http.get(f"{api}alarms/history").json()["events"]
-        return [message["status"] for each in events for message in each["messages"]]
+        return [message["status"] for event in events for message in event["messages"]]
 
     wait_until(lambda: statuses() == ["sent"], statuses, 120)
     assert len(ops.posts) == 1
@@ -237,21 +237,21 @@ def test_a_nodes_processes_use_its_certificate_and_end_with_it(
     node = Watched(stack, tmp_path, *flags, *papers.arguments(), verify=tls)
     node.headers = {"authorization": f"Bearer {admin}"}
     states = node.collectors(2)
-    assert [each["id"] for each in states] == ["node-1", "node-1.2"]
+    assert [state["id"] for state in states] == ["node-1", "node-1.2"]
     report_to_each(node, states, "https", admin)
     assert node.edges() == {("shop", "db"): 2}
     processes = [node.child(), *node.child().children()]
-    for each in processes:
-        listening = {e.laddr.port for e in each.net_connections() if e.status == "LISTEN"}
+    for process in processes:
+        listening = {e.laddr.port for e in process.net_connections() if e.status == "LISTEN"}
         assert {port, port + 3, port + 4} < listening
 
     async def prepare() -> list[str]:
         async with ssgovern.connect(node.node.address, tls=tls, token=admin) as registry:
             listed = await find_collectors(registry.capability("telemetry"))
-            assert [each.mapped_port for each in listed] == [101, 102]
+            assert [collector.mapped_port for collector in listed] == [101, 102]
             roles = "telemetry-reader", "telemetry-collector"
             access = AccessAdministration(registry)
-            return [(await access.create_token(roles=[each])).token for each in roles]
+            return [(await access.create_token(roles=[role])).token for role in roles]
 
     file, token_file = tmp_path / "counts.zip", tmp_path / "token"
     for token, refusal in zip(asyncio.run(prepare()), ("telemetry-collect", ""), strict=True):
@@ -310,10 +310,14 @@ def test_counts_are_restored_once_and_only_from_a_sound_file(
 
     def left_out() -> list[str]:
         # If the restored collector is the one that counts, it also names the time since its backup.
-        return [each["reason"] for each in node.get("topology")["missing"] if not each["down_ms"]]
+        return [
+            collector["reason"]
+            for collector in node.get("topology")["missing"]
+            if not collector["down_ms"]
+        ]
 
     wait_until(left_out, seconds=120)
-    assert all("same counts" in each for each in left_out())
+    assert all("same counts" in reason for reason in left_out())
     assert node.edges()["shop", "db"] in (2, 4), "it is that of one of them"
     run(*backup, both := tmp_path / "both.zip")
     run("telemetry", "restore", both, "--dir", tmp_path / "third", fails_with="with --collector")
@@ -321,8 +325,8 @@ def test_counts_are_restored_once_and_only_from_a_sound_file(
     original.kill(signal.SIGTERM)
     run(*backup, tmp_path / "later.zip", fails_with="collector")
     assert not (tmp_path / "later.zip").exists()
-    for each in states:
-        run("deregister", "-s", node.node.address, "-n", "ssg-system", "ssg-telemetry", each["id"])
+    for state in states:
+        run("deregister", "-s", node.node.address, "-n", "ssg-system", "ssg-telemetry", state["id"])
     [since_backup] = node.get("topology")["missing"]
     assert (node.edges(), len(since_backup["down_ms"])) == ({("shop", "db"): 2}, 1)
     [metric] = node.get("app-metrics?service=shop&name=orders")["metrics"]

@@ -60,7 +60,7 @@ def test_an_alarm_without_data_says_so_when_it_is_published(site: Site, tmp_path
         done = run_forked("rules", "apply", str(file), "-s", node.node.address)
         assert done.returncode == 0, done.stderr
         lines = (e.partition("#")[2] for e in done.stderr.splitlines() if "cannot fire" in e)
-        return {each.split()[0]: each for each in lines}
+        return {line.split()[0]: line for line in lines}
 
     assert warnings("java").keys() == {"disk", "sold"}
     assert warnings("python").keys() == {"heap", "sold"}

@@ -17,13 +17,13 @@ def test_the_overview_is_never_calm_on_partial_evidence(tmp_path: Path) -> None:
     """Regression: it said "All is well" while a quiet service failed every call, without charts."""
     flags = ("start=always", "http-port=0", "grpc-port=0", "series=10000")
     with ExitStack() as stack:
-        watched = Watched(stack, tmp_path, *(f"--telemetry-{each}" for each in flags))
+        watched = Watched(stack, tmp_path, *(f"--telemetry-{flag}" for flag in flags))
         collector = f"http://{watched.collectors(1)[0]['http_address']}"
         url, pages = watched.url.replace("api/v1/telemetry/", "overview"), [""]
 
         def shows(*texts: str) -> bool:
             pages[0] = " ".join(re.sub("<[^>]*>", " ", watched.http.get(url).text).split())
-            return all(re.search(each, pages[0]) for each in texts)
+            return all(re.search(text, pages[0]) for text in texts)
 
         def send(service: str, **fields: object) -> None:
             assert post_report(watched.http, collector, report(service, **fields)) == 200
@@ -37,6 +37,6 @@ def test_the_overview_is_never_calm_on_partial_evidence(tmp_path: Path) -> None:
             send(
                 caller, calls=[calls(f"s{n}", [0.01] * 9, e) for n in range(700) for e in times_ms]
             )
-        send("a", calls=[calls("refunds", [0.01], each, status_class=5) for each in times_ms])
+        send("a", calls=[calls("refunds", [0.01], time_ms, status_class=5) for time_ms in times_ms])
         wanted = "Failing: refunds", r"Calls to all services [\d,.]+"
         wait_until(lambda: shows(*wanted), lambda: pages[0], seconds=120)

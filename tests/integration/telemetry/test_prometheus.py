@@ -147,14 +147,14 @@ def target_of(cluster: Watched, number: int) -> str:
 
 def states(ask: Callable[[str], Any]) -> dict[str, str]:
     found = ask("targets?state=active")["activeTargets"]
-    return {each["labels"]["instance"]: each["health"] for each in found}
+    return {target["labels"]["instance"]: target["health"] for target in found}
 
 
 def firing(ask: Callable[[str], Any]) -> set[tuple[str, str]]:
     return {
-        (each["labels"]["alertname"], each["labels"].get("instance", ""))
-        for each in ask("alerts")["alerts"]
-        if each["state"] == "firing"
+        (alert["labels"]["alertname"], alert["labels"].get("instance", ""))
+        for alert in ask("alerts")["alerts"]
+        if alert["state"] == "firing"
     }
 
 
@@ -193,14 +193,14 @@ def test_sessions_and_events_are_those_of_the_whole_cluster(cluster: Watched) ->
                 await shop.register_all([(name, instance) for name in names])
                 [session] = (await watcher.sessions(client_name="shop")).sessions
                 assert (session.session_id, session.instances) == (shop.session_id, 20)
-                assert [each.node_id for each in session.nodes] == [1, 2, 3]
+                assert [node.node_id for node in session.nodes] == [1, 2, 3]
 
                 found = await watcher.events(cluster=True, limit=500)
                 registered = [e.key for e in found.events if e.kind is EventKind.REGISTERED]
                 assert sorted(key.service for key in registered if key) == sorted(names)
-                reasons = [each.reason for each in found.events if each.is_cluster]
+                reasons = [event.reason for event in found.events if event.is_cluster]
                 assert any(reason.startswith("founded cluster") for reason in reasons)
-                assert all(each.time_ms for each in found.events)
+                assert all(event.time_ms for event in found.events)
 
                 name = next(n for n in names if primary_of(watcher, n) == KILLED)
                 async with watcher.follow_events(cluster=True) as feed:
@@ -213,7 +213,7 @@ def test_sessions_and_events_are_those_of_the_whole_cluster(cluster: Watched) ->
                             told.append(await anext(feed))
         weights = [c.after for e in told for c in e.changes]
         assert weights == ["8", "7"]
-        assert any(each.reason.startswith(f"fenced node {KILLED} ") for each in told)
+        assert any(event.reason.startswith(f"fenced node {KILLED} ") for event in told)
 
     asyncio.run(main())
 
@@ -268,4 +268,4 @@ def test_prometheus_discovers_instances_and_scrapes_their_calls(tmp_path: Path) 
             "ssgovern_collector_healthy": 1,
         }.items():
             wait_until(lambda: value(ask, query) == wanted, lambda: (query, states(ask)))  # noqa: B023
-        wait_until(lambda: any(b"onward" in each.body for each in receiver.received))
+        wait_until(lambda: any(b"onward" in message.body for message in receiver.received))

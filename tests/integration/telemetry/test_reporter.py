@@ -87,13 +87,13 @@ class Reported:
         """Return the figures of a service once it has received enough calls."""
         answer = self.until(
             f"series?service={service}",
-            lambda found: any(is_enough(each["total"]["calls"]) for each in found["series"]),
+            lambda found: any(is_enough(series["total"]["calls"]) for series in found["series"]),
         )
         return answer["series"][0]["total"]
 
     def registered(self, *services: str) -> None:
         with ssgovern.blocking.connect(self.node.address, timeout=120) as registry:
-            wait_until(lambda: all(registry.get(each) for each in services), self.said, 120)
+            wait_until(lambda: all(registry.get(service) for service in services), self.said, 120)
 
     def said(self) -> str:
         log = self.place / "programs.log"
@@ -119,7 +119,7 @@ def sampled() -> str:
 
 def lineage(trace: Any, span: Any) -> list[str]:
     """Return the services and kinds from a span's root down to it."""
-    parents = [each for each in trace["spans"] if each["span_id"] == span["parent_id"]]
+    parents = [other for other in trace["spans"] if other["span_id"] == span["parent_id"]]
     return [*(lineage(trace, parents[0]) if parents else ()), f"{span['service']} {span['kind']}"]
 
 
@@ -130,7 +130,7 @@ def test_one_trace_leads_through_three_services(shop: Reported) -> None:
     """A sampled trace has every hop under its parent, and each service's log with the lane."""
     trace_id = shop.call("web", "/ok", traceparent=sampled(), baggage="ssg.lane=gray")
     trace = shop.until(f"traces/{trace_id}", lambda t: (len(t["spans"]), len(t["logs"])) == (5, 3))
-    [last] = [each for each in trace["spans"] if each["service"] == "stock"]
+    [last] = [span for span in trace["spans"] if span["service"] == "stock"]
     assert lineage(trace, last) == WHOLE_CHAIN
     assert last["version"] == "v1"
     assert last["instance"].startswith(f"127.0.0.1:{shop.ports['stock']}#")
@@ -162,7 +162,7 @@ def test_unsampled_trouble_is_kept_with_its_relatives(shop: Reported) -> None:
         ("orders", "client", "/fail", True),
         ("stock", "server", "/fail", True),
     }
-    [crash] = [each for each in trace["logs"] if each["level"] == "error"]
+    [crash] = [log for log in trace["logs"] if log["level"] == "error"]
     assert crash["attributes"]["exception.stacktrace"].endswith("LookupError: out of stock")
 
 
@@ -180,7 +180,7 @@ def test_settings_change_without_a_restart(shop: Reported) -> None:
     def logs_at_info() -> bool:
         trace_id = shop.call("orders", "/ok")
         trace = shop.until(f"traces/{trace_id}", lambda t: "orders" in str(t["logs"]))
-        return any(each["level"] == "info" for each in trace["logs"]) and bool(trace["spans"])
+        return any(log["level"] == "info" for log in trace["logs"]) and bool(trace["spans"])
 
     with ssgovern.blocking.connect(shop.node.address) as registry:
         registry.configuration.publish(SETTINGS, "log-level = INFO\r\ntrace_share: 100%\r\n")
@@ -203,7 +203,7 @@ def test_machines_and_runtimes_are_sampled(shop: Reported) -> None:
         ),
     )
     [machine] = shop.until("machines", lambda f: "system.cpu.utilization" in str(f))["machines"]
-    values = {each["name"]: each["value"] for each in machine["samples"]}
+    values = {sample["name"]: sample["value"] for sample in machine["samples"]}
     assert 0 <= values["system.cpu.utilization"] <= 1
     assert 0 < values["system.memory.usage"] < values["system.memory.limit"]
 
@@ -322,7 +322,7 @@ def test_a_recycled_celery_process_reports(shop: Reported, tmp_path: Path) -> No
         try:
             shop.until("topology?around=recycled&depth=1", lambda found: edges(found) == wanted)
             trace = shop.until(f"traces/{parent.split('-')[1]}", lambda f: len(f["spans"]) == 3)
-            assert {(*lineage(trace, each), each["failed"]) for each in trace["spans"]} == {
+            assert {(*lineage(trace, span), span["failed"]) for span in trace["spans"]} == {
                 ("recycled consumer", False),
                 ("recycled consumer", "recycled client", False),
                 ("recycled consumer", True),
@@ -342,12 +342,12 @@ def test_opentelemetry_adds_nothing_twice(shop: Reported) -> None:
     trace = shop.until(f"traces/{trace_ids[-1]}", lambda found: len(found["logs"]) == 2)
     # Each service's report with the last log line also held all spans before it.
     trace = shop.until(f"traces/{trace_ids[0]}", lambda found: len(found["spans"]) >= 3)
-    assert [lineage(trace, each) for each in trace["spans"]] == [
+    assert [lineage(trace, span) for span in trace["spans"]] == [
         ["both server"],
         ["both server", "both client"],
         ["both server", "both client", "stock server"],
     ]
-    assert [each["body"] for each in trace["logs"]] == ["both serves /ok", "stock serves /ok"]
+    assert [log["body"] for log in trace["logs"]] == ["both serves /ok", "stock serves /ok"]
 
     def edges(found: Any) -> set[tuple[str, str, int, bool]]:
         return {(e["caller"], e["callee"], e["calls"], e["from_spans"]) for e in found["edges"]}
@@ -383,8 +383,8 @@ def test_counts_are_exact_over_kills(shop: Reported, tmp_path: Path) -> None:
 
 def _is_connected_to(port: int) -> bool:
     return any(
-        each.laddr.port == port and each.status == psutil.CONN_ESTABLISHED
-        for each in psutil.net_connections("tcp")
+        connection.laddr.port == port and connection.status == psutil.CONN_ESTABLISHED
+        for connection in psutil.net_connections("tcp")
     )
 
 
@@ -417,5 +417,5 @@ def test_reports_use_the_clients_token_and_tls(tmp_path: Path) -> None:
             program.stdin.flush()
         guarded.calls("shop-a", lambda calls: calls == 3)
         expected = ("reports of bank are dropped", "version 1 is ignored: log_share is 'lots'")
-        wait_until(lambda: all(each in guarded.said() for each in expected), guarded.said)
+        wait_until(lambda: all(text in guarded.said() for text in expected), guarded.said)
         assert token not in guarded.said()

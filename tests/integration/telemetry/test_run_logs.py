@@ -62,9 +62,11 @@ def test_every_line_arrives_once_and_in_order(node: Watched, tmp_path: Path) -> 
     with run(node.node.address, PROGRAM, "--log-file", "*.log", cwd=tmp_path, **pipes) as process:
 
         def has_figures() -> bool:
-            samples = [s for each in node.get("runtimes")["runtimes"] for s in each["samples"]]
+            samples = [
+                s for runtime in node.get("runtimes")["runtimes"] for s in runtime["samples"]
+            ]
             return bool(node.get("machines")["machines"]) and any(
-                each["name"].startswith("cpython.") for each in samples
+                sample["name"].startswith("cpython.") for sample in samples
             )
 
         wait_until(has_figures, lambda: node.get("runtimes"))
@@ -73,10 +75,10 @@ def test_every_line_arrives_once_and_in_order(node: Watched, tmp_path: Path) -> 
     assert (process.returncode, output.decode().splitlines()) == (1, printed)
     assert b"INFO:root:only printed\nERROR:root:sent by the SDK\nTraceback" in errors
     lines = node.get("logs?limit=1000")["logs"][::-1]
-    assert [each["body"] for each in lines if each["body"].startswith("line")] == printed
-    others = {each["body"][:22]: each for each in lines if not each["body"].startswith("line")}
+    assert [line["body"] for line in lines if line["body"].startswith("line")] == printed
+    others = {line["body"][:22]: line for line in lines if not line["body"].startswith("line")}
     assert len(lines) == 304, others
-    assert {body: each["level"] for body, each in others.items()} == {
+    assert {body: record["level"] for body, record in others.items()} == {
         "库存不足": "warning",
         "INFO:root:only printed": "info",
         "sent by the SDK": "error",
@@ -86,11 +88,11 @@ def test_every_line_arrives_once_and_in_order(node: Watched, tmp_path: Path) -> 
 
     def shown(*arguments: str) -> list[str]:
         done = run_forked("telemetry", *arguments, "-s", node.node.address)
-        return [" ".join(each.split()) for each in done.stdout.splitlines()]
+        return [" ".join(line.split()) for line in done.stdout.splitlines()]
 
     assert shown("exceptions")[1].startswith("ZeroDivisionError 1 ")
-    assert sum(int(each.split()[2]) for each in shown("logs", "--histogram")[1:]) == 304
-    assert [each[-8:] for each in shown("logs", "LINE", "29", "--limit", "2")] == printed[-2:]
+    assert sum(int(line.split()[2]) for line in shown("logs", "--histogram")[1:]) == 304
+    assert [line[-8:] for line in shown("logs", "LINE", "29", "--limit", "2")] == printed[-2:]
     before, hit, after, _ = shown("logs", '"line 100"', "--context", "1")
     assert (before[-2:], hit[0], after[-3:]) == ("99", ">", "101")
 

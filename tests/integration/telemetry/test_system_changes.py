@@ -92,7 +92,9 @@ def test_each_kind_is_listed_and_its_command_undoes_it(changing: Changing) -> No
         items.publish("@pay/ssg-rules.switch.yaml", SWITCH % "true")
         changing.run("ss-govern update pay old --weight 7 -n prod")
 
-        found = {each["text"]: each for each in changing.changes(namespace="prod", service="pay")}
+        found = {
+            change["text"]: change for change in changing.changes(namespace="prod", service="pay")
+        }
         assert not any("other" in text for text in found)
         assert not found["version v1 started"]["undo_command"]
         assert found["@pay/it's.yaml #1 published"]["is_superseded"]
@@ -111,7 +113,9 @@ def test_each_kind_is_listed_and_its_command_undoes_it(changing: Changing) -> No
             items.get("@pay/it's.yaml").text == items.get("@pay/gone.yaml").text == "timeout: 5\n"
         )
         assert items.get("@pay/ssg-rules.switch.yaml").text == SWITCH % "false"
-        states = {each.id: (each.weight, each.enabled) for each in registry.get("pay")}
+        states = {
+            instance.id: (instance.weight, instance.enabled) for instance in registry.get("pay")
+        }
         assert states == {"old": (100, True), "new": (100, False)}
     listed = changing.run("ss-govern changes pay -n prod")
     assert "new disabled" in listed
@@ -128,7 +132,9 @@ def test_a_reconnection_is_no_deployment(tmp_path: Path, others: int) -> None:
     def starts(since: str) -> dict[str, int]:
         url = f"http://127.0.0.1:{http_port}/api/v1/system-changes?since={since}"
         changes = httpx.get(url, trust_env=False, timeout=60).json()["changes"]
-        return {each["text"]: each["time_ms"] for each in changes if each["service"] == "pay"}
+        return {
+            change["text"]: change["time_ms"] for change in changes if change["service"] == "pay"
+        }
 
     async def reconnect() -> None:
         async with (
@@ -142,8 +148,8 @@ def test_a_reconnection_is_no_deployment(tmp_path: Path, others: int) -> None:
             await second.register("pay", 1, metadata={"version": "v1"})
             assert (starts("1h"), starts(since)) == (before, {})
 
-            crowd = (Instance(id="", host="127.0.0.3", port=1 + each) for each in range(others))
-            await registry.register_all([("crowd", each) for each in crowd])
+            crowd = (Instance(id="", host="127.0.0.3", port=1 + index) for index in range(others))
+            await registry.register_all([("crowd", instance) for instance in crowd])
             await registry.register("pay", host="127.0.0.2", port=2, version="v2")
             assert [*starts(since)] == ["version v2 started"]
         # grpcio's own tasks end only after their channel has closed.
@@ -171,7 +177,7 @@ def test_stops_crashes_returns_and_authors_are_told_apart(tmp_path: Path) -> Non
                 ChangesQuery(service="pay"),
                 ChangeRights(),
             )
-            return [(each.kind, each.author) for each in reversed(found.changes)]
+            return [(change.kind, change.author) for change in reversed(found.changes)]
 
         async with connected(port, token=ADMIN.text) as cut_off:
             await cut_off.register("pay", 1)
@@ -217,7 +223,7 @@ def test_a_promoted_trial_is_no_rollback(tmp_path: Path) -> None:
         await items.promote("a")
         telemetry = node.server.services["telemetry"]
         found = await list_changes(telemetry, node.cluster_client, ChangesQuery(), ChangeRights())
-        assert "a #3 promotes trial #2" in [each.text for each in found.changes]
+        assert "a #3 promotes trial #2" in [change.text for change in found.changes]
 
     with_nacos(tmp_path, body)
 
@@ -230,7 +236,7 @@ def test_a_shared_item_concerns_its_readers_and_its_namesake(changing: Changing)
         registry.register_all([("cart-api", Instance(id="a", host="127.0.0.2", port=1))])
         registry.config("db.yaml")
         found = changing.changes(namespace="shared", service="cart")
-        assert {each["item"] for each in found} == {"db.yaml", "cart-prod.yaml"}
+        assert {change["item"] for change in found} == {"db.yaml", "cart-prod.yaml"}
         tab = changing.get("/config", ns="shared", service="cart").text
         assert "/config/shared/default/db.yaml" in tab
         assert "mail.yaml" not in tab
@@ -251,7 +257,7 @@ def test_a_reader_of_one_service_sees_only_its_rules(changing: Changing) -> None
         registry.register_all([("hidden", Instance(id="a", host="127.0.0.2", port=1))])
         reader = asyncio.run(token())
         found = changing.changes(reader, namespace="few")
-    assert [each["text"] for each in found] == ["pay.switch #1 published"]
+    assert [change["text"] for change in found] == ["pay.switch #1 published"]
     page = changing.get("/telemetry/changes", reader, ns="few", service="pay").text
     assert "pay.switch #1" in page
     for hidden in ("bank.yaml", "tab-config", "tab-logs", 'hx-post="/do/config'):
@@ -273,7 +279,7 @@ def test_a_short_list_has_the_newest_changes_that_were_asked_for(changing: Chang
         for name in "a.yaml", "b.yaml":
             registry.configuration.publish(name, "a: 1\n")
     newest = changing.get("/api/v1/system-changes", namespace="short", limit="2").json()
-    assert ({each["item"] for each in newest["changes"]}, newest["more"]) == (
+    assert ({change["item"] for change in newest["changes"]}, newest["more"]) == (
         {"a.yaml", "b.yaml"},
         True,
     )
@@ -295,7 +301,7 @@ def test_a_dubbo_application_is_one_deployment(changing: Changing) -> None:
                 await asyncio.gather(*(registry.register(e, port=port, **place) for e in names))
 
     asyncio.run(deploy())
-    services = [each["service"] for each in changing.changes(namespace="dubbo")]
+    services = [change["service"] for change in changing.changes(namespace="dubbo")]
     assert sorted(services) == sorted(["bank", *(f"s{number}" for number in range(30))])
 
 
@@ -313,4 +319,4 @@ def test_many_equal_findings_fit_a_screen(changing: Changing, tmp_path: Path) ->
         assert len((applied.stdout + applied.stderr).splitlines()) < 30
         assert run_forked("doctor", *target).stdout.count("[rule-not-enforced]") == 3
         findings = json.loads(run_forked("doctor", "--json", *target).stdout)["findings"]
-        assert sum(" in many/" in each["problem"] for each in findings) == 40
+        assert sum(" in many/" in finding["problem"] for finding in findings) == 40

@@ -121,7 +121,7 @@ def test_a_node_runs_a_collector_for_opentelemetry(
 ) -> None:
     """The child avoids taken ports, serves the real SDK, is restarted and ends with its node."""
     taken = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(2)]
-    ports = [str(each.getsockname()[1]) for each in taken]
+    ports = [str(sock.getsockname()[1]) for sock in taken]
     both = ("--telemetry-http-port", ports[0], "--telemetry-grpc-port", ports[1])
     watched = Watched(stack, tmp_path, *CHILD, *both)
     [state] = watched.collectors(1)
@@ -132,10 +132,10 @@ def test_a_node_runs_a_collector_for_opentelemetry(
     assert not caplog.records
     assert watched.edges() == {("web", "orders"): 3}
     trace = watched.get(f"traces/{trace_id}")
-    assert [each["service"] for each in trace["spans"]] == ["web", "orders"]
-    assert [each["body"] for each in trace["logs"]] == ["asking", "answering"]
+    assert [member["service"] for member in trace["spans"]] == ["web", "orders"]
+    assert [log["body"] for log in trace["logs"]] == ["asking", "answering"]
     runtimes = watched.get("runtimes")["runtimes"]
-    assert [each["samples"][0]["value"] for each in runtimes] == [7, 7]
+    assert [runtime["samples"][0]["value"] for runtime in runtimes] == [7, 7]
 
     url = f"http://{state['http_address']}/v1/traces"
     for options, status in [
@@ -159,7 +159,7 @@ def test_a_node_runs_a_collector_for_opentelemetry(
     second = watched.child()
     assert watched.node._process is not None
     mapped = psutil.Process(watched.node._process.pid).memory_maps()
-    assert not [each.path for each in mapped if "duckdb" in each.path]
+    assert not [mapping.path for mapping in mapped if "duckdb" in mapping.path]
     watched.node.kill()
 
     def has_ended() -> bool:
@@ -222,21 +222,23 @@ def test_counts_are_exact_over_kills_and_a_full_disk(stack: ExitStack, tmp_path:
     see(200, 20)
     disk.fill()
     see(503, 6)
-    assert any(each["problem"] for each in watched.collectors(2)), "queries go on meanwhile"
+    assert any(collector["problem"] for collector in watched.collectors(2)), (
+        "queries go on meanwhile"
+    )
     victim.kill()
     victim.start()
     see(503, 3)
     disk.empty()
     see(200, 20)
     stop.append(True)
-    sent = sum(each.result() for each in reporters)
+    sent = sum(future.result() for future in reporters)
 
-    own = next(each for each in watched.collectors(2) if each["id"] == "node-1")
+    own = next(collector for collector in watched.collectors(2) if collector["id"] == "node-1")
     body = report("web", calls=[calls("orders", [1], now_ms())])
     assert post_report(watched.http, f"http://{own['http_address']}", body) == 200
     assert watched.edges() == {("web", "orders"): 3 * sent + 1}
-    losses = [loss for each in watched.collectors(2) for loss in each["losses"]]
-    lost = sum(each["count"] for each in losses if each["what"] == "spans")
+    losses = [loss for collector in watched.collectors(2) for loss in collector["losses"]]
+    lost = sum(loss["count"] for loss in losses if loss["what"] == "spans")
     found = watched.get("traces?limit=1000")
     assert found["more"] or sent - lost <= len(found["traces"]) <= sent
     assert victim.kill(signal.SIGTERM) == 0
@@ -286,7 +288,7 @@ def test_tokens_and_tls_guard_both_ways(stack: ExitStack, tmp_path: Path) -> Non
     assert [send("shop-a", token) for token in ("", shop + "0", shop)] == [401, 401, 200]
     assert [send("bank", token) for token in (shop, admin)] == [403, 200]
     files = (papers.ca, papers.client_key, papers.client_cert)
-    credentials = grpc.ssl_channel_credentials(*(each.read_bytes() for each in files))
+    credentials = grpc.ssl_channel_credentials(*(file.read_bytes() for file in files))
     with grpc.secure_channel(own["grpc_address"], credentials) as channel:
         export, body = channel.unary_unary(EXPORT), spans_of("shop-b", span(at_ms=now_ms() - 50))
         with pytest.raises(grpc.RpcError, match="UNAUTHENTICATED"):

@@ -179,7 +179,7 @@ async def teller(nodes: str, url: str, queue: str) -> None:
         if random.random() < 0.8:
             return "committed" if await saga(*moves) else "undone"
         try:
-            await saga(*({**each, "amount": 2 * each["amount"]} for each in moves))
+            await saga(*({**move, "amount": 2 * move["amount"]} for move in moves))
         except ssgovern.RevisionConflictError:
             return "reused"
         return "unknown"

@@ -106,8 +106,8 @@ def test_the_sum_never_changes_and_nothing_stays_open(three: Cluster, tmp_path: 
                     await disturb(rng.choice(roles[role]), fault)
                     faults[f"{fault} {role}"] += 1
                     await more_transfers()
-            for each in tellers:
-                each.kill()
+            for teller in tellers:
+                teller.kill()
             coordinator = coordinator_of(registry)
             async with asyncio.timeout(200):
                 while left := [
@@ -115,17 +115,21 @@ def test_the_sum_never_changes_and_nothing_stays_open(three: Cluster, tmp_path: 
                     for listing in await coordinator.listings("list", limit=100)
                     for seen in listing.transactions
                 ]:
-                    for each in (each for each in left if each.status.stuck):
+                    for bank_program in (
+                        observation for observation in left if observation.status.stuck
+                    ):
                         # A block that ignores its flag has refused a repeat of its own withdrawal.
-                        assert each.transaction.repeated, each
-                        await coordinator.intervene(each.status.id, pb.InterveneRequest.SETTLE)
+                        assert bank_program.transaction.repeated, bank_program
+                        await coordinator.intervene(
+                            bank_program.status.id, pb.InterveneRequest.SETTLE
+                        )
                     await asyncio.sleep(0.2)
 
     with ExitStack() as stack:
         east = stack.enter_context(databases.postgresql())
         west = stack.enter_context(databases.mariadb())
-        for each in (east, west):
-            each.run(*bank_programs.TABLES)
+        for database in (east, west):
+            database.run(*bank_programs.TABLES)
         tellers = [
             BankProgram(tmp_path, "teller", nodes, east.url, str(tmp_path / "queue"))
             for _ in range(2)
@@ -135,10 +139,12 @@ def test_the_sum_never_changes_and_nothing_stays_open(three: Cluster, tmp_path: 
             BankProgram(tmp_path, "west", nodes, west.url, str(free_port())),
         ]
         asyncio.run(main())
-        balances = [n for each in (east, west) for (n,) in each.run("select balance from accounts")]
+        balances = [
+            n for database in (east, west) for (n,) in database.run("select balance from accounts")
+        ]
         moved: defaultdict[str, list[int]] = defaultdict(lambda: [0, 0])
-        for side, each in enumerate((east, west)):
-            for transfer, amount in each.run("select * from moves"):
+        for side, database in enumerate((east, west)):
+            for transfer, amount in database.run("select * from moves"):
                 moved[transfer][side] += amount
 
     assert any(not sides[0] for sides in moved.values()), "no withdrawal was undone"

@@ -59,7 +59,7 @@ def empty(servers: dict[str, Database], tmp_path: Path) -> Callable[[str], Any]:
 
     def make(kind: str) -> Any:
         database = servers.get(kind) or SqliteFile(str(tmp_path / "db"))
-        drops = (f"drop table if exists {each}" for each in ("ssg_barrier", "effects"))
+        drops = (f"drop table if exists {table}" for table in ("ssg_barrier", "effects"))
         query(database, *drops, "create table effects (tx varchar(50), what varchar(9))")
         return database
 
@@ -100,9 +100,9 @@ def test_each_order_takes_effect_once(empty: Any, node: str, kind: str, library:
                     return first
 
             orders = ("do", "do", "check", "undo", "undo", "confirm", "check")
-            assert [await obey("订单", each) for each in orders] == [1, 0, 1, 1, 0, 0, 0]
+            assert [await obey("订单", order) for order in orders] == [1, 0, 1, 1, 0, 0, 0]
             orders = ("do", "confirm", "confirm", "do")
-            assert [await obey("b", each) for each in orders] == [1, 1, 0, 0]
+            assert [await obey("b", order) for order in orders] == [1, 1, 0, 0]
             with pytest.raises(Refused):
                 await obey("B", "do", "refuse")
             assert [await obey("B", "undo"), await obey("b ", "check")] == [0, 0]
@@ -175,9 +175,9 @@ def test_a_block_that_committed_nothing_can_be_released_as_its_error_says(
     if order != "do":
         obey("do")
     advice = "delete that row" if order == "do" else "set state = 'done', at = "
-    for each in (order, "undo"):
+    for instruction in (order, "undo"):
         with pytest.raises(RuntimeError, match=f"if none of it has committed, {advice}"):
-            obey(each, rolls_back=True)
+            obey(instruction, rolls_back=True)
     reset = "update ssg_barrier set state = 'done', at = 1"
     query(database, "delete from ssg_barrier" if order == "do" else reset)
     assert [obey(order), obey(order)] == [True, False]

@@ -158,7 +158,7 @@ async def _check_idiom(driver: Driver, idiom: str, block: Callable[[], Any]) -> 
     with _logged() as records:
         assert (await run(), driver.balance) == (True, before - 1)
         assert not await run()
-    errors = [each.getMessage() for each in records if each.levelno >= logging.ERROR]
+    errors = [record.getMessage() for record in records if record.levelno >= logging.ERROR]
     if (driver.database.kind, idiom) == ("mysql", "DDL") and "DB-API" not in driver.library:
         (error,) = errors
         assert "MySQL also commits before DDL" in error
@@ -268,7 +268,7 @@ def test_a_commit_in_sql_is_reported(found: dict[str, Any]) -> None:
     with engine.connect() as db, _logged() as records:
         _twice(db, lambda: db.exec_driver_sql("commit"))
     engine.dispose()
-    assert ["applied a second time" in each.getMessage() for each in records] == [True]
+    assert ["applied a second time" in record.getMessage() for record in records] == [True]
 
 
 def test_a_session_inside_its_connections_transaction_is_rejected() -> None:
@@ -309,7 +309,7 @@ def test_a_table_under_another_search_path_is_reported(found: dict[str, Any]) ->
     with found["postgresql"].connect() as db, _logged() as records:
         db.execute("create schema tenant; set search_path = tenant")
         _twice(db, lambda: None)
-    assert ["search_path" in each.getMessage() for each in records] == [True]
+    assert ["search_path" in record.getMessage() for record in records] == [True]
 
 
 def test_django(found: dict[str, Any], node: str) -> None:
@@ -328,11 +328,11 @@ def _run_django(node: str, file: str, servers: str) -> None:
 
     pymysql.version_info = (2, 2, 1)
     pymysql.install_as_MySQLdb()
-    found = [SqliteFile(file), *(Database(**each) for each in json.loads(servers))]
+    found = [SqliteFile(file), *(Database(**fields) for fields in json.loads(servers))]
     named = {
-        each.kind: {"ENGINE": f"django.db.backends.{each.kind}", "NAME": each.name}
-        | {"HOST": each.host, "PORT": each.port, "USER": each.user}
-        for each in found[1:]
+        server.kind: {"ENGINE": f"django.db.backends.{server.kind}", "NAME": server.name}
+        | {"HOST": server.host, "PORT": server.port, "USER": server.user}
+        for server in found[1:]
     } | {"sqlite": {"ENGINE": "django.db.backends.sqlite3", "NAME": file}}
     settings.configure(DATABASES={"default": {}, **named})
     os.environ["DJANGO_ALLOW_ASYNC_UNSAFE"] = "true"
@@ -352,7 +352,7 @@ def _run_django(node: str, file: str, servers: str) -> None:
         other.cursor().execute(_TAKE)
         assert not records
         _twice(db, lambda: other.cursor().execute(_TAKE))
-    assert ["connections['sqlite']" in each.getMessage() for each in records] == [True]
+    assert ["connections['sqlite']" in record.getMessage() for record in records] == [True]
     assert not other.execute_wrappers
 
     with ssgovern.blocking.connect(node, timeout=60) as client:

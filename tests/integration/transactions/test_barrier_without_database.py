@@ -96,9 +96,11 @@ def test_a_worker_without_its_database_logs_one_traceback(
             while attempts["connect"] < 60:
                 await asyncio.sleep(0.05)
             ports.append(server.port)
-            assert all([(await each).committed for each in sagas])
+            assert all([(await saga).committed for saga in sagas])
 
     asyncio.run(main())
-    [record] = (each for each in caplog.records if "will be repeated" in each.getMessage())
+    [record] = (
+        log_record for log_record in caplog.records if "will be repeated" in log_record.getMessage()
+    )
     assert record.exc_info is not None
     assert isinstance(record.exc_info[1], ConnectionRefusedError)

@@ -60,7 +60,10 @@ def test_a_saga_that_began_after_the_backup_is_listed(tmp_path: Path, kind: str)
         assert done.returncode == 1, done.stderr
         assert re.search(r"^订单-7 +1 +done", done.stdout, re.MULTILINE), done.stderr
         found = json.loads(unknown(*period.split(), "--json").stdout)
-        assert (found["checked"], [each["id"] for each in found["unknown"]]) == (2, ["订单-7"])
+        assert (found["checked"], [transaction["id"] for transaction in found["unknown"]]) == (
+            2,
+            ["订单-7"],
+        )
         assert unknown("--since", "2999-01-01").returncode == 0
         for wrong in (f"{kind}://ann:hunter2/x@127.0.0.1/db", "ann:hunter2@127.0.0.1"):
             failed = unknown(*period.split(), url=wrong)

@@ -40,8 +40,10 @@ def test_a_cluster_returns_at_new_addresses(moved: tuple[int, ...]) -> None:
             if not done:
                 await registry.cluster_candidates(add=4)
                 await registry.register("kept", host="h", port=1, ephemeral=False)
-            wanted = [address(each.node_id) for each in status.nodes]
-            await until_status(registry, lambda it: [n.address for n in it.nodes] == wanted)
+            wanted = [address(cluster_node.node_id) for cluster_node in status.nodes]
+            await until_status(
+                registry, lambda cluster_status: [n.address for n in cluster_status.nodes] == wanted
+            )
             assert len(await registry.get("kept")) == 1
         done.append(True)
 

@@ -53,8 +53,8 @@ def test_a_candidate_is_added_again(monkeypatch: pytest.MonkeyPatch, pause_s: in
     with few_shards(8), World(0) as world:
         nodes = [world.process(f"n{n}", partial(run_node, n, {})) for n in (1, 3)]
         nodes += [victim := world.process("n2", second), world.process("first", operator)]
-        for each in nodes:
-            each.start()
+        for process in nodes:
+            process.start()
         assert world.run_until(lambda: len(done) == 1, 100.0)
         victim.kill(power=False)
         has_lost_votes.append(True)

@@ -29,7 +29,7 @@ def test_instances_are_checked_in_all_shards() -> None:
             for name in names:
                 await registry.register(name, host="127.0.0.1", port=1, ephemeral=False)
             visit = DoctorVisit([registry], await registry.cluster_status(), {}, runtime.wall_ms())
-            findings.extend([each async for each in doctor.check(visit)])
+            findings.extend([finding async for finding in doctor.check(visit)])
 
     with few_shards(8), World(0) as world:
         joining = {
@@ -42,5 +42,5 @@ def test_instances_are_checked_in_all_shards() -> None:
             world.process(f"n{number}", partial(run_node, number, settings)).start()
         world.process("operator", operator).start()
         assert world.run_until(lambda: bool(findings), 60.0), world.exits
-    assert [each.check for each in findings] == ["loopback-instances"]
+    assert [finding.check for finding in findings] == ["loopback-instances"]
     assert findings[0].detail == ", ".join(f"default/{name}" for name in names)

@@ -198,7 +198,9 @@ def test_an_unreachable_node_expires_no_instances() -> None:
         site.world.process("operator", look).start()
         site.run(2.0)
         assert not emptied
-        assert [each.node_id for each in statuses[0].nodes if not each.live] == [node]
+        assert [
+            cluster_node.node_id for cluster_node in statuses[0].nodes if not cluster_node.live
+        ] == [node]
 
 
 def test_a_node_that_reaches_only_the_controller_withdraws() -> None:

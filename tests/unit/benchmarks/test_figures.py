@@ -26,8 +26,10 @@ def test_the_page_shows_every_peer_that_was_measured() -> None:
     rows = [row for group in documents.PLAN["group"] for row in group["row"]]
     for name, measured in steps.items():
         shown = {"ss-govern"}
-        for row in (each for each in rows if each["step"] == name):
-            [figures] = (it for title, it in measured.items() if re.fullmatch(row["title"], title))
+        for row in (candidate for candidate in rows if candidate["step"] == name):
+            [figures] = (
+                figure for title, figure in measured.items() if re.fullmatch(row["title"], title)
+            )
             assert tables.figures_of(row, measured) == figures, row["en"]
             shown |= figures.keys()
         assert shown == {peer for figures in measured.values() for peer in figures}, name
@@ -111,6 +113,6 @@ def test_a_step_that_was_never_measured_is_named_and_has_no_rows() -> None:
     new = tables.Row(step="new", title="t", en="Reads", zh="读", readme={"en": "Reads"})
     groups = [tables.Group(en="G", zh="组", row=[ROW]), tables.Group(en="New", zh="新", row=[new])]
     *lines, last = tables.page_table(groups, run, "en")
-    assert [each.split("|")[1].strip() for each in lines[2:] if "|" in each] == ["**G**", "Writes"]
+    assert [line.split("|")[1].strip() for line in lines[2:] if "|" in line] == ["**G**", "Writes"]
     assert last.startswith("The steps `new` have not been measured")
     assert "Reads" not in "".join(tables.readme_table(groups, run, "en"))

@@ -16,7 +16,7 @@ OWN, CALLEE = CompanyService(0), CompanyService(10)
 
 
 def sent(ids: str, tag: str, sick: str = "", **delta: object) -> dict[str, object]:
-    instances = [{"id": each, "healthy": each not in sick} for each in ids]
+    instances = [{"id": instance_id, "healthy": instance_id not in sick} for instance_id in ids]
     return {"service": CALLEE.name, "own": False, "problem": None, "tag": tag} | {
         "instances": instances,
         **delta,

@@ -122,13 +122,13 @@ def test_a_silent_http_client_leaves_the_list() -> None:
     """A further request keeps it there."""
     now_s = 0.0
     table = PortClients(lambda: now_s)
-    first, second = (SeenClient(Caller(None, each), False) for each in "ab")
+    first, second = (SeenClient(Caller(None, address), False) for address in "ab")
     table.note(first)
     table.note(second)
     now_s = 10.0
     table.note(first)
     now_s = limits.PORT_CLIENT_KEPT_MS / 1000 + 1
-    assert [each for each, _ in table.listed()] == [first]
+    assert [client for client, _ in table.listed()] == [first]
 
 
 def test_a_plain_login_is_listed_as_long_as_its_ticket_lasts() -> None:
@@ -137,7 +137,7 @@ def test_a_plain_login_is_listed_as_long_as_its_ticket_lasts() -> None:
     table = PortClients(lambda: now_s)
     table.note_plain_login(Caller(None, "a"))
     now_s = LIFE_MS / 1000 - 1
-    assert [each.caller.address for each, _ in table.listed()] == ["a"]
+    assert [client.caller.address for client, _ in table.listed()] == ["a"]
     now_s += 2
     assert not list(table.listed())
 
@@ -152,7 +152,7 @@ def test_the_weakest_come_first() -> None:
         PortClient(application="d", user="u", is_tls=True, address="2", has_weak_password=True),
         PortClient(application="e", is_tls=True, has_weak_password=False),
     ]
-    assert [(each.application, *each.weaknesses) for each in grouped(rows)] == [
+    assert [(group.application, *group.weaknesses) for group in grouped(rows)] == [
         ("e", "no_login"),
         ("d", "weak_password"),
         ("c", "unknown_password"),
@@ -170,7 +170,7 @@ def test_zookeepers_and_seatas_connections_are_listed(tmp_path: Path) -> None:
         try:
             await asyncio.to_thread(kazoo.exists, "/dubbo")
             async with seata_clients.connected(served.ports["seata"]):
-                found = [each[:3] for each in await groups_of(served)]
+                found = [group[:3] for group in await groups_of(served)]
                 assert found == [("seata", "shop", "2.6.0"), ("zookeeper", "", "")]
         finally:
             await asyncio.to_thread(kazoo.stop)

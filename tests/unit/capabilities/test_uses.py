@@ -43,14 +43,14 @@ async def _uses(registry: ssgovern.Registry, text: str) -> list[tuple[str, ...]]
     assert (found.failed, found.more) == ([], False)
     return [
         (
-            each.application,
-            each.address,
+            uses.application,
+            uses.address,
             *(
                 " ".join(sorted(key.service for key in keys))
-                for keys in (each.registers, each.subscribes, each.listens)
+                for keys in (uses.registers, uses.subscribes, uses.listens)
             ),
         )
-        for each in found.programs
+        for uses in found.programs
     ]
 
 
@@ -165,7 +165,7 @@ def test_a_poller_is_listed_during_its_wait_and_a_little_longer(
 
     def listed(at_s: float) -> list[str]:
         now_s[0] = at_s
-        return [each.address for each in clients.readers_of(STOCK, "consul")]
+        return [subscriber.address for subscriber in clients.readers_of(STOCK, "consul")]
 
     clients.note_read(("", "a", ""), [STOCK], wait_ms=300_000)
     clients.note_read(("", "b", ""), [STOCK])

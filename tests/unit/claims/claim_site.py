@@ -140,7 +140,7 @@ class Site:
 def with_site(body: Callable[[Site], Coroutine[Any, Any, None]]) -> None:
     ports = {"native": free_port(), "http": free_port()}
     settings = {"listen.port": ports["native"], "http.port": ports["http"]}
-    settings |= {f"{each}.port": free_port() for each in _PORTS}
+    settings |= {f"{port}.port": free_port() for port in _PORTS}
     settings |= {"dns.anonymous_roles": "reader", **GUARDED}
 
     async def prepared(served: Served) -> None:

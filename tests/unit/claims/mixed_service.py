@@ -64,7 +64,7 @@ class MixedService:
         stated = {"dubbo.endpoints": json.dumps([{"port": dubbo, "protocol": "dubbo"}])}
         if kind == "starter":
             stated["application.version"] = version
-            stated |= {name: each for name, each in labels.items() if name == "lane"}
+            stated |= {name: label for name, label in labels.items() if name == "lane"}
             await self._registry.register(
                 self.name, host=host, port=web, version=version, metadata=labels
             )
@@ -80,15 +80,15 @@ class MixedService:
     async def _listed(self, group: str) -> list[dict[str, str]]:
         found = await self._ask("GET", "ns/instance/list", serviceName=self.name, groupName=group)
         return [
-            each["metadata"] | {"address": f"{each['ip']}:{each['port']}"}
-            for each in found.json()["hosts"]
+            host["metadata"] | {"address": f"{host['ip']}:{host['port']}"}
+            for host in found.json()["hosts"]
         ]
 
     def _shares(self, sides: list[tuple[int, list[dict[str, str]]]]) -> Counter[str]:
         shares, total = Counter[str](), sum(weight for weight, _ in sides)
         for weight, side in sides:
-            for each in side:
-                port = int(each["address"].rpartition(":")[2])
+            for provider in side:
+                port = int(provider["address"].rpartition(":")[2])
                 shares[self._versions[port]] += weight / total / len(side)
         return shares
 
@@ -117,13 +117,13 @@ class MixedService:
     async def by_dubbo(self) -> Counter[str]:
         """Dubbo 3.3 with either kind of client. It leaves an empty side out of a split."""
         listed = await self._listed(self.layout.dubbo_group)
-        chosen = [(1, [each for each in listed if "dubbo.endpoints" in each])]
+        chosen = [(1, [metadata for metadata in listed if "dubbo.endpoints" in metadata])]
         rule = await self.rule(f"a.{self.name}::.condition-router")
-        for each in rule["conditions"] if rule else ():
+        for condition in rule["conditions"] if rule else ():
             to = (
-                [(1, each.partition(" => ")[2])]
-                if isinstance(each, str)
-                else [(int(side["weight"]), side["match"]) for side in each["to"]]
+                [(1, condition.partition(" => ")[2])]
+                if isinstance(condition, str)
+                else [(int(side["weight"]), side["match"]) for side in condition["to"]]
             )
             chosen = [
                 (weight * share, narrowed)
@@ -145,6 +145,6 @@ def _holds(condition: str, labels: dict[str, str]) -> bool:
     """An absent label matches nothing, not even a negation."""
     return all(
         name in labels
-        and any(fnmatchcase(labels[name], each) for each in values.split(",")) == (sign == "=")
+        and any(fnmatchcase(labels[name], part) for part in values.split(",")) == (sign == "=")
         for name, sign, values in map(str.split, condition.split(" & "))
     )

@@ -220,16 +220,18 @@ class StarterPoll(Program):
 
     async def _follow(self) -> None:
         while True:
-            for each in await self._poll():
+            for change in await self._poll():
                 await asyncio.sleep(SLOW_S)
                 await self._may_apply.wait()
-                self._known = each
+                self._known = change
 
     async def share(self) -> float:
         rules = self._known["rules"]
         if rules["switches"] or rules["routes"]:
             return 0
-        return self.share_in((each["port"], each["weight"]) for each in self._known["instances"])
+        return self.share_in(
+            (instance["port"], instance["weight"]) for instance in self._known["instances"]
+        )
 
     @contextmanager
     def refusing_instances(self) -> Any:
@@ -255,7 +257,7 @@ class StarterWatch(Program):
 
     async def _load(self) -> tuple[object, list[Any]]:
         got = (await self.http.get(f"/{self.subject}/default")).raise_for_status()
-        own, watch = (each["source"] for each in got.json()["propertySources"])
+        own, watch = (source["source"] for source in got.json()["propertySources"])
         return own["n"], [json.loads(watch["config.client.watch"])]
 
     async def _watch(self, wait_ms: int) -> bool:
@@ -310,9 +312,9 @@ class StarterImport(Program):
 
     async def _follow(self) -> None:
         while True:
-            for each in await self._poll():
+            for change in await self._poll():
                 await asyncio.sleep(SLOW_S)
-                self._apply(each)
+                self._apply(change)
 
     async def value(self) -> object:
         return self._value
@@ -343,7 +345,7 @@ class Gateway(_RealCaller):
 
     async def start(self) -> None:
         entries = [{"match": {"path": "/keyed"}, "auth": "keys"}, {"match": {"path": "/open"}}]
-        rules = [each | {"forward": self.subject} for each in entries]
+        rules = [entry | {"forward": self.subject} for entry in entries]
         self.name = f"edge-{self.subject}"
         text = json.dumps({"kind": "entry", "service": self.name, "rules": rules})
         await approved(
@@ -413,8 +415,8 @@ class Xds(_RealCaller):
 async def approved(site: Site, change: Awaitable[Any]) -> Any:
     """Make a change, and approve it if it needs that."""
     result = await change
-    for each in await site.admin.configuration.proposals():
-        await site.admin.configuration.approve(each.name, each.number)
+    for proposal in await site.admin.configuration.proposals():
+        await site.admin.configuration.approve(proposal.name, proposal.number)
     return result
 
 
@@ -436,7 +438,7 @@ class NacosSubscriber(Program):
             self._info = (await self._client.pushed())["serviceInfo"]
 
     async def share(self) -> float:
-        return self.share_in((each["port"], each["weight"]) for each in self._info["hosts"])
+        return self.share_in((host["port"], host["weight"]) for host in self._info["hosts"])
 
 
 class NacosListener(Program):
@@ -483,8 +485,10 @@ class Consul(Program):
 
     async def share(self) -> float:
         got = (await self.http.get(f"/v1/health/service/{self.subject}?passing")).raise_for_status()
-        services = (each["Service"] for each in got.json())
-        return self.share_in((each["Port"], each["Weights"]["Passing"]) for each in services)
+        services = (entry["Service"] for entry in got.json())
+        return self.share_in(
+            (service["Port"], service["Weights"]["Passing"]) for service in services
+        )
 
     async def value(self) -> object:
         # A client that follows a key sends the index of its last answer.
@@ -517,7 +521,7 @@ class ZooKeeper(Program):
 
     async def share(self) -> float:
         names = await self._call("get_children", f"/services/{self.subject}")
-        return self.share_in((self.ports[each], 1) for each in names)
+        return self.share_in((self.ports[name], 1) for name in names)
 
     async def value(self) -> object:
         return _number((await self._call("get", f"/dubbo/config/default/{self.item}"))[0])
@@ -532,7 +536,9 @@ class Dns(Program):
     async def share(self) -> float:
         query = dns.message.make_query(f"{self.subject}.ssg", "SRV")
         got = await dns.asyncquery.udp(query, "127.0.0.1", port=self.site.ports["dns"], timeout=60)
-        return self.share_in((each.port, each.weight) for found in got.answer for each in found)
+        return self.share_in(
+            (record.port, record.weight) for found in got.answer for record in found
+        )
 
 
 class SpringConfig(Program):

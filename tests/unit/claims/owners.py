@@ -77,8 +77,8 @@ class _Native(Owner):
 
     async def reconnect(self) -> None:
         links, self._links = self._links, []
-        for each in links:
-            each.close()
+        for writer in links:
+            writer.close()
         await self.until_connected_again()
 
     async def until_connected_again(self) -> None:
@@ -209,7 +209,7 @@ class ConsulOwner(_OverHttp):
     async def register(self) -> None:
         fields = {"ID": self.name, "Name": self.name, "Address": HOST, "Port": self.port}
         (await self.http.put("/v1/agent/service/register", json=fields)).raise_for_status()
-        [self.id] = [each.id for each in await self.site.admin.get(self.name)]
+        [self.id] = [instance.id for instance in await self.site.admin.get(self.name)]
 
     async def stop(self) -> None:
         await self.http.put(f"/v1/agent/service/deregister/{self.name}")

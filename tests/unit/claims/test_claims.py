@@ -54,7 +54,7 @@ _COLUMNS = [
 ]
 _REFUSING = [
     *(e for e in (*IN_PROCESS, RenderWithFailingReload) if any("refusing" in n for n in dir(e))),
-    *(pytest.param(each, marks=_E2E) for each in (Gateway, Xds)),
+    *(pytest.param(kind, marks=_E2E) for kind in (Gateway, Xds)),
 ]
 _LONG_S, _SHORT_S = 60, 0.4
 """How long an operation waits if it must succeed, and if it must fail."""
@@ -203,7 +203,7 @@ class Subject:
         self._items = site.admin.configuration
 
     def having(self, method: str) -> list[Any]:
-        return [each for each in self.programs if hasattr(each, method)]
+        return [program for program in self.programs if hasattr(program, method)]
 
     async def _publish(self, item: str, text: str) -> None:
         # The operator proposes, because the admin cannot approve a proposal of its own.
@@ -221,8 +221,8 @@ class Subject:
 
     async def change_item(self, number: int) -> None:
         await self._publish(f"{self.name}.yaml", f"n: {number}")
-        for each in self.having("value"):
-            await eventually(partial(_has_value, each, number), each)
+        for program in self.having("value"):
+            await eventually(partial(_has_value, program, number), program)
 
     async def reset_item(self, number: int = 2) -> str:
         """Return the item's newest version, once every follower has confirmed it."""
@@ -243,16 +243,16 @@ class Subject:
 
     @property
     def ruled(self) -> list[Any]:
-        return [each for each in self.programs if each.obeys_rules]
+        return [program for program in self.programs if program.obeys_rules]
 
     async def until_share(self, least: float, most: float, of: Iterable[Any] | None = None) -> None:
-        for each in self.having("share") if of is None else of:
-            await eventually(partial(_has_share, each, least, most), each)
+        for program in self.having("share") if of is None else of:
+            await eventually(partial(_has_share, program, least, most), program)
 
     async def restart(self) -> None:
-        for each in self.programs:
-            await each.__aexit__()
-            await each.__aenter__()
+        for program in self.programs:
+            await program.__aexit__()
+            await program.__aenter__()
 
 
 async def _has_share(program: Any, least: float, most: float) -> bool:
@@ -267,9 +267,9 @@ async def _has_value(program: Any, number: int) -> bool:
 async def followed(site: Site, kinds: Kinds, name: str = "orders") -> AsyncIterator[Subject]:
     subject = Subject(site, name)
     async with AsyncExitStack() as stack:
-        for each in subject.ports if kinds and kinds[0].callee else ():
-            stack.callback((callee := kinds[0].callee(each, 200)).stop)
-            subject.ports[each] = callee.port
+        for port in subject.ports if kinds and kinds[0].callee else ():
+            stack.callback((callee := kinds[0].callee(port, 200)).stop)
+            subject.ports[port] = callee.port
         await subject.reset_instances()
         await subject.reset_item(1)
         await subject.reset_switch(is_on=True)
@@ -287,12 +287,16 @@ async def judge(
     claim: Claim, programs: list[Any], is_obeyed: Callable[[Any], Awaitable[bool]], cell: object
 ) -> None:
     """Check a claim at each program. Those that confirm come first, before time passes."""
-    for each in sorted(programs, key=lambda each: not each.confirms):
-        if claim.is_confirmed and each.confirms:
-            assert await is_obeyed(each), (cell, each, claim.text)
+    for program in sorted(programs, key=lambda member: not member.confirms):
+        if claim.is_confirmed and program.confirms:
+            assert await is_obeyed(program), (cell, program, claim.text)
         elif claim.is_confirmed:
-            assert each.port in claim.text.lower().replace(" cloud ", "-"), (cell, each, claim.text)
-        await eventually(partial(is_obeyed, each), (cell, each))
+            assert program.port in claim.text.lower().replace(" cloud ", "-"), (
+                cell,
+                program,
+                claim.text,
+            )
+        await eventually(partial(is_obeyed, program), (cell, program))
 
 
 # --- the effect ---------------------------------------------------------------------------
@@ -304,21 +308,23 @@ def test_callers_obey_a_change_of_an_instance(kinds: Kinds, interface: str) -> N
     """A caller sends no call to an instance that is out, and its share to one with a weight."""
 
     async def body(site: Site) -> None:
-        async with followed(site, [each for each in kinds if hasattr(each, "share")]) as subject:
+        async with followed(site, [kind for kind in kinds if hasattr(kind, "share")]) as subject:
             for name, row in rows_at(interface, OF_INSTANCES):
                 await subject.reset_instances()
                 claim = await row.send(site, interface, NAME="orders", ID="a")
                 assert claim.is_confirmed or "WAIT" not in str(getattr(row, interface)), claim
                 callers, share = subject.programs, (0, 0)
                 if name == "weight":
-                    callers, share = [each for each in callers if each.has_weights], (0.85, 1)
-                    for each in set(subject.programs) - set(callers) if claim.is_confirmed else ():
-                        assert each.port in claim.text, claim
+                    callers, share = [caller for caller in callers if caller.has_weights], (0.85, 1)
+                    for program in (
+                        set(subject.programs) - set(callers) if claim.is_confirmed else ()
+                    ):
+                        assert program.port in claim.text, claim
                         assert "may ignore" in claim.text, claim
                 await judge(claim, callers, lambda e, share=share: _has_share(e, *share), name)
             await OF_INSTANCES["drain"].send(site, interface, NAME="orders", ID="a")
             await subject.restart()
-            assert {await each.share() for each in subject.programs} == {0}
+            assert {await program.share() for program in subject.programs} == {0}
 
     with_site(body)
 
@@ -380,7 +386,7 @@ async def _change(
 
 def _published(interface: str) -> list[tuple[str, str, Row]]:
     tables = {"items": OF_ITEMS, "rules": OF_RULES}
-    return [(kind, *each) for kind, rows in tables.items() for each in rows_at(interface, rows)]
+    return [(kind, *row) for kind, rows in tables.items() for row in rows_at(interface, rows)]
 
 
 @pytest.mark.parametrize("interface", INTERFACES)
@@ -395,11 +401,11 @@ def test_programs_use_a_published_item_or_rule(kinds: Kinds, interface: str) -> 
                 claim = await send()
                 assert claim.is_confirmed == (interface == "command"), claim
                 await judge(claim, programs, is_obeyed, (kind, name))
-                if claim.is_confirmed and any(isinstance(each, Run) for each in programs):
+                if claim.is_confirmed and any(isinstance(program, Run) for program in programs):
                     assert "unknown whether its program has read it" in claim.text
             await subject.restart()
             await judge(Claim(False, ""), programs, is_obeyed, "after a restart")
-            assert {await each.value() for each in subject.having("value")} <= {1}
+            assert {await program.value() for program in subject.having("value")} <= {1}
 
     with_site(body)
 
@@ -435,7 +441,7 @@ def test_nothing_is_confirmed_that_a_program_has_not_applied(
     async def is_listed(site: Site, route: str) -> bool:
         found = json.loads((await site.http(route)).text)
         rows = found.get("followers") or found["subscribers"]
-        return any(each["rejection"] or each.get("behind_ms") for each in rows)
+        return any(row["rejection"] or row.get("behind_ms") for row in rows)
 
     async def body(site: Site) -> None:
         async with followed(site, [kind]) as subject:
@@ -518,7 +524,7 @@ def test_a_proposal_is_no_success_until_it_is_approved_and_used(interface: str) 
                 if interface == "command":
                     claim = await _decided(site, send(), "refuse")
                     assert (claim.is_confirmed, "was refused" in claim.text) == (False, True), claim
-                    assert not any([await is_obeyed(each) for each in programs]), name
+                    assert not any([await is_obeyed(program) for program in programs]), name
                     assert (claim := await _decided(site, send(), "approve")).is_confirmed, claim
                 else:
                     claim = await approved(site, send())
@@ -562,7 +568,7 @@ def test_the_gateway_obeys_its_keys(interface: str, name: str) -> None:
     keys: list[str] = []
 
     async def is_obeyed(program: Gateway, wanted: list[bool]) -> bool:
-        return [await program.admits(each) for each in keys] == wanted
+        return [await program.admits(key) for key in keys] == wanted
 
     async def body(site: Site) -> None:
         async with followed(site, [Gateway], name) as subject:
@@ -581,7 +587,7 @@ def test_the_gateway_obeys_its_keys(interface: str, name: str) -> None:
                 wanted = valid.get(action, [False, False])
                 await judge(claim, [gateway], partial(is_obeyed, wanted=wanted), action)
             await subject.restart()
-            assert not any([await gateway.admits(each) for each in keys])
+            assert not any([await gateway.admits(key) for key in keys])
 
     with_site(body)
 
@@ -601,11 +607,11 @@ def test_a_revoked_token_reads_no_change(interface: str) -> None:
     async def body(site: Site) -> None:
         token = (await site.access.create_token(roles=["admin"])).token
         async with followed(site, [Render]) as witness, AsyncExitStack() as stack:
-            kinds = [each for each in IN_PROCESS if each is not Dns]
-            programs = [each(site, "orders", witness.ports, token) for each in kinds]
-            for each in programs:
-                await each.__aenter__()
-                stack.push_async_callback(partial(fails_or_keeps, each.__aexit__, None))
+            kinds = [kind for kind in IN_PROCESS if kind is not Dns]
+            programs = [kind(site, "orders", witness.ports, token) for kind in kinds]
+            for program in programs:
+                await program.__aenter__()
+                stack.push_async_callback(partial(fails_or_keeps, program.__aexit__, None))
             claim = await row.send(site, interface, NAME="orders", ID=token.split("_")[1])
             assert "revoked" in claim.text.lower()
             if interface == "console":
@@ -613,10 +619,10 @@ def test_a_revoked_token_reads_no_change(interface: str) -> None:
                 await eventually(partial(is_unused, site, token.split("_")[1]), "sessions remain")
             await witness.change_item(3)
             await OF_INSTANCES["drain"].send(site, "command", NAME="orders", ID="a")
-            for each in programs:
+            for program in programs:
                 for look, changed in (("value", 3), ("share", 0)):
-                    if hasattr(each, look):
-                        assert await fails_or_keeps(getattr(each, look), changed), each
+                    if hasattr(program, look):
+                        assert await fails_or_keeps(getattr(program, look), changed), program
 
     with_site(body)
 
@@ -663,7 +669,9 @@ _ELSEWHERE = {
 def test_no_command_that_waits_is_missing() -> None:
     """A new `--wait` needs a row."""
     waiting = [
-        name for name, each in commands().items() if any("--wait" in p.opts for p in each.params)
+        name
+        for name, command in commands().items()
+        if any("--wait" in p.opts for p in command.params)
     ]
     tables = OF_INSTANCES, OF_ITEMS, OF_RULES, OF_KEYS
     lines = [row.command for rows in tables for row in rows.values() if "--wait" in row.command]

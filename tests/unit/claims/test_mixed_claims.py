@@ -34,7 +34,7 @@ from ssgovern.capabilities.rules.store import RuleStore
 _GROUPS = "DEFAULT_GROUP", "DUBBO_GROUP"
 _OLD = ("nacos",), ("starter",), ("nacos", "starter")
 _CELLS = [
-    *product((Layout(each, "own") for each in _GROUPS), _OLD, ("nacos", "starter")),
+    *product((Layout(group, "own") for group in _GROUPS), _OLD, ("nacos", "starter")),
     *product((Layout(e, hosts) for e in _GROUPS for hosts in ("shared", "two")), _OLD, ["starter"]),
 ]
 """A layout, the kinds of the old version's processes, and the kind of the new one's."""
@@ -72,7 +72,7 @@ def test_a_route_gives_each_version_its_share(group: str) -> None:
     """Regression: a side without Dubbo's label selected nobody, so the other got all calls."""
 
     async def body(site: Site) -> None:
-        cells = [each for each in _CELLS if each[0].dubbo_group == group]
+        cells = [cell for cell in _CELLS if cell[0].dubbo_group == group]
         services = [service_at(site, f"stock{n}", cell[0]) for n, cell in enumerate(cells)]
         for service, (_, old, new) in zip(services, cells, strict=True):
             for kind, version in (*product(old, ["v1"]), (new, "v2")):
@@ -145,7 +145,7 @@ def test_a_status_names_each_provider_that_a_route_cannot_select() -> None:
 
     async def body(site: Site) -> None:
         service = service_at(site, "stock", Layout("DUBBO_GROUP", "shared"))
-        ports = [f"stock at {await service.start('nacos', each)}" for each in ("v1", "v2")]
+        ports = [f"stock at {await service.start('nacos', version)}" for version in ("v1", "v2")]
         assert await route(site, service, _SPLIT) == {"dubbo-doubtful": tuple(ports)}
         # No side is empty, so neither gets the other's calls as well.
         await until_share(service.by_dubbo, 0.5)
@@ -243,7 +243,7 @@ def test_a_rollout_does_not_go_on_with_ports_that_it_cannot_tell_apart(tmp_path:
 
     async def body(service_of: Callable[..., MixedService]) -> None:
         early, late = (service_of(e, Layout("DUBBO_GROUP", "shared")) for e in ("early", "late"))
-        ports = ", ".join([await early.start("nacos", each) for each in ("v1", "v2")])
+        ports = ", ".join([await early.start("nacos", version) for version in ("v1", "v2")])
         said = await rollouts.run("start early --to v2")
         assert (ports in said, "DUBBO_LABELS" in said) == (True, True), said
         assert "has had no rollout" in await rollouts.run("status early")
@@ -271,7 +271,7 @@ def test_a_trial_reaches_the_programs_that_followers_names() -> None:
     async def body(site: Site) -> None:
         async def publish(number: int, *names: str) -> Any:
             file = site.file("orders.yaml", f"n: {number}")
-            to = "".join(f" --to '{each}'" for each in names)
+            to = "".join(f" --to '{target}'" for target in names)
             return await site.command(f"config publish {file} --wait 60{to}")
 
         await publish(7)
@@ -282,14 +282,14 @@ def test_a_trial_reaches_the_programs_that_followers_names() -> None:
             programs = [await stack.enter_async_context(e(site, "orders", {})) for e in kinds]
             listed = (await site.command("config followers orders.yaml")).text
             names = ["orders (Nacos)", "web", "runner (run)", "runner"]
-            assert all(each in listed for each in names), listed
+            assert all(target in listed for target in names), listed
             for number, (name, chosen) in enumerate(zip(names, (0, 1, 3, 3), strict=True), 1):
                 claim = await publish(number, name)
                 assert (claim.is_confirmed, "1 program has it" in claim.text) == (True, True), claim
-                values = [await each.value() for each in programs]
+                values = [await program.value() for program in programs]
                 assert values == [number if n == chosen else 7 for n in range(len(kinds))], name
             claim = await publish(9, "orders", "web")
-            assert [await each.value() for each in programs[:2]] == [9, 9], claim
+            assert [await program.value() for program in programs[:2]] == [9, 9], claim
             claim = await publish(10, "nobody")
             assert (claim.is_confirmed, "No running program" in claim.text) == (False, True), claim
 

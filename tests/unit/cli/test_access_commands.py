@@ -117,12 +117,12 @@ def test_init_for_a_cluster_writes_what_all_nodes_share(
     assert code == 0
     assert config.cluster_secrets
     assert token not in out
-    assert {each.stat().st_mode & 0o077 for each in shared.iterdir()} == {0}
-    before = {each: each.read_text() for each in shared.iterdir()}
+    assert {path.stat().st_mode & 0o077 for path in shared.iterdir()} == {0}
+    before = {path: path.read_text() for path in shared.iterdir()}
     code, _, err = run(capsys, "access", "init", "--cluster", "--write", str(shared))
     assert code == 2
     assert "already exists" in err
-    assert {each: each.read_text() for each in shared.iterdir()} == before
+    assert {path: path.read_text() for path in shared.iterdir()} == before
 
 
 def test_init_for_a_cluster_prints_a_valid_setting(

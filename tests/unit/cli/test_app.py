@@ -168,5 +168,7 @@ def test_help_imports_nothing_heavy() -> None:
 
 def test_suggested_commands_exist() -> None:
     """A renamed command must not stay among the suggestions."""
-    for path in {each for meanings in MEANINGS.values() for each in meanings if " " in each}:
+    for path in {
+        meaning for meanings in MEANINGS.values() for meaning in meanings if " " in meaning
+    }:
         assert run(*path.split(), "--help").exit_code == 0, path

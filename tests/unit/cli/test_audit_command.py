@@ -120,10 +120,10 @@ def test_entries_are_shown_as_lines_and_json(tmp_path: Path) -> None:
             assert "permission_denied" in lines[2]
             found = json.loads(call(address, "--limit", "2000", "--json").output)
             assert not found["more"]
-            numbers = [each["number"] for each in found["entries"]]
+            numbers = [entry["number"] for entry in found["entries"]]
             assert numbers == list(range(limits.AUDIT_PAGE_MAX + 12, 0, -1))
             of_ann = json.loads(call(address, "--who", "ann", "--json").output)["entries"]
-            assert [each["action"] for each in of_ann] == ["purge", "update"]
+            assert [entry["action"] for entry in of_ann] == ["purge", "update"]
             assert of_ann[1]["changes"] == [{"name": "weight", "before": "1", "after": "2"}]
             assert json.loads(call(address, "--limit", "1", "--json").output)["more"]
             assert call(address, "--who", "nobody").exit_code == 0
@@ -158,7 +158,7 @@ def test_the_log_is_searched_by_what_an_entry_is_about(tmp_path: Path) -> None:
 
         def numbers(*options: str) -> list[int]:
             entries = json.loads(call(address, *options, "--json").output)["entries"]
-            return sorted(each["number"] for each in entries)
+            return sorted(entry["number"] for entry in entries)
 
         def commands() -> None:
             assert numbers("-n", "prod") == [1, 2, 3, 5]
@@ -187,7 +187,7 @@ def test_a_change_over_http_is_audited_once(tmp_path: Path) -> None:
             assert (await http.patch(path, json={"weight": 1})).status_code == 200
             assert (await http.delete(path)).status_code == 200
         entries = stage.node.audit.page(native_pb2.AuditRequest()).entries
-        assert [(each.way, each.action) for each in entries] == [
+        assert [(entry.way, entry.action) for entry in entries] == [
             ("http", "delete"),
             ("http", "patch"),
             ("http", "put"),
@@ -208,7 +208,7 @@ def test_following_yields_each_entry_once(tmp_path: Path) -> None:
             news = AuditTail(registry._session)
 
             async def told() -> list[str]:
-                return [each.target for each in await news.read(loop.time() + 20.0, newest=2)]
+                return [entry.target for entry in await news.read(loop.time() + 20.0, newest=2)]
 
             assert await told() == ["/old3", "/old4"]
             assert await told() == []

@@ -88,8 +88,8 @@ def test_a_denial_is_not_retried() -> None:
 def test_backups_of_two_clusters_go_into_one_directory_at_once(tmp_path: Path) -> None:
     """Backups of two clusters can write to one directory concurrently."""
     with Stopped() as one, Stopped() as other, Stopped() as node:
-        for each in (one, other):
-            each.open_for_backup(tmp_path)
+        for stopped in (one, other):
+            stopped.open_for_backup(tmp_path)
         with pytest.raises(ConfigError, match="in use"):
             node.open(tmp_path)
 

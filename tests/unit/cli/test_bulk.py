@@ -54,7 +54,9 @@ def test_stages_and_the_changes_of_one_subject_take_turns():
         await pause(10 - 2 * index)
         events.append(f"-{index}")
 
-    asyncio.run(make_changes(range(5), lambda it: Ordering(*changes[it]), make, reported.append))
+    asyncio.run(
+        make_changes(range(5), lambda index: Ordering(*changes[index]), make, reported.append)
+    )
     assert " ".join(events) == "+0 +1 -1 -0 +2 +3 -3 -2 +4 -4"
     assert reported == [0, 1, 2, 3, 4]
 
@@ -68,7 +70,7 @@ def test_a_harmful_change_is_tried_again_after_later_stages():
 
     changes = ["never", "guard", "deletion"]
     with pytest.raises(InvalidArgumentError, match="never"):
-        asyncio.run(make_changes(changes, lambda it: Ordering(it, it), make, made.append))
+        asyncio.run(make_changes(changes, lambda name: Ordering(name, name), make, made.append))
     assert made == ["deletion", "guard"]
 
 
@@ -88,7 +90,9 @@ def test_a_stopped_run_reports_exactly_the_confirmed_changes(error, capsys):
             confirmed.append(number)
 
         with reporting_stop(reported):
-            await make_changes(range(1_000), lambda it: Ordering("", it), make, reported.append)
+            await make_changes(
+                range(1_000), lambda number: Ordering("", number), make, reported.append
+            )
 
     with pytest.raises(type(error)):
         asyncio.run(main())

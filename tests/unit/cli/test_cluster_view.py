@@ -251,7 +251,7 @@ def test_programs_get_everything_as_json() -> None:
     assert document["cluster_id"] == "01" * 16
     assert document["shards"][0]["in_sync"] == [1, 2, 3]
     nodes = nodes_document(status())
-    assert [one["controller"] for one in nodes] == [True, False, False, False]
+    assert [shown["controller"] for shown in nodes] == [True, False, False, False]
 
 
 def test_an_unclean_promotion_explains_the_possible_loss() -> None:
@@ -273,7 +273,7 @@ def test_an_unclean_promotion_explains_the_possible_loss() -> None:
 def test_a_node_without_metadata_advises_no_impossible_numbers() -> None:
     """Regression: such a node advised "1 of the 0 candidates must run" and `--copies 0`."""
     empty = health_of(status(nodes=(), candidates=(), controller_heard=False, map_version=0))
-    assert [each.check for each in empty.findings] == ["no-metadata"]
+    assert [finding.check for finding in empty.findings] == ["no-metadata"]
     all_away = health_of(status(nodes=(node(1, live=False), node(2, live=False))))
     assert "--copies 0" not in " ".join(advice_of(all_away))
 

@@ -50,7 +50,7 @@ def instructions() -> list[tuple[str, str]]:
 
 def image_variables() -> dict[str, str]:
     (said,) = (text for name, text in instructions() if name == "ENV")
-    return dict(each.split("=", 1) for each in shlex.split(said))
+    return dict(part.split("=", 1) for part in shlex.split(said))
 
 
 def copied() -> Iterator[str]:
@@ -230,8 +230,8 @@ def test_limits_are_read(
 
 def test_no_message_names_a_public_index() -> None:
     """A stranger could publish a package with our name there."""
-    sources = (each for kind in ("py", "html", "sh") for each in (ROOT / "src").rglob(f"*.{kind}"))
-    assert not [each for each in sources if b"ss-govern[" in each.read_bytes()]
+    sources = (path for kind in ("py", "html", "sh") for path in (ROOT / "src").rglob(f"*.{kind}"))
+    assert not [path for path in sources if b"ss-govern[" in path.read_bytes()]
 
 
 # --- Compose ---------------------------------------------------------------------------------
@@ -260,10 +260,13 @@ def test_compose_publishes_node_ports_on_loopback_only(file: Path, shared: Path)
 @pytest.mark.parametrize("file", [NACOS, ONE, THREE], ids=lambda file: file.stem)
 def test_compose_builds_its_image_once(file: Path) -> None:
     """One service builds the image, and the others never fetch that name from a registry."""
-    (builder,) = (each for each in services(file).values() if "build" in each)
+    (builder,) = (service for service in services(file).values() if "build" in service)
     assert (file.parent / builder["build"] / "Dockerfile").exists()
-    for each in services(file).values():
-        assert each == builder or (each["image"], each["pull_policy"]) == ("ss-govern", "never")
+    for service in services(file).values():
+        assert service == builder or (service["image"], service["pull_policy"]) == (
+            "ss-govern",
+            "never",
+        )
 
 
 @pytest.mark.parametrize("file", [NACOS, ONE], ids=lambda file: file.stem)
@@ -286,7 +289,7 @@ def test_the_nodes_of_compose_are_its_candidates(shared: Path) -> None:
     configs = [configured(s, shared) for n, s in services(THREE).items() if n.startswith("node")]
     assert len(configs) == 3
     for config in configs:
-        here = {each.node_id: each.address.port for each in config.candidates}
+        here = {candidate.node_id: candidate.address.port for candidate in config.candidates}
         assert here[config.node.id] == config.listen.port
         assert len(here) == 3
 
@@ -300,7 +303,7 @@ def test_the_manifests_agree_with_each_other() -> None:
     stateful = found["StatefulSet", "ss-govern"]["spec"]
     pod = stateful["template"]
     (container,) = pod["spec"]["containers"]
-    ports = {each["name"]: each["containerPort"] for each in container["ports"]}
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     config = configured({}, None)
     assert ports == {"native": config.listen.port, "http": config.http.port}
 
@@ -309,13 +312,13 @@ def test_the_manifests_agree_with_each_other() -> None:
     for name in ("ss-govern", "ss-govern-nodes"):
         spec = found["Service", name]["spec"]
         assert spec["selector"] == LABELS
-        assert {each["port"] for each in spec["ports"]} <= set(ports.values())
-        assert {each["targetPort"] for each in spec["ports"]} <= set(ports)
+        assert {port["port"] for port in spec["ports"]} <= set(ports.values())
+        assert {port["targetPort"] for port in spec["ports"]} <= set(ports)
     assert ("Service", stateful["serviceName"]) in found
 
-    mounted = {each["name"] for each in container["volumeMounts"]}
-    claimed = {each["metadata"]["name"] for each in stateful["volumeClaimTemplates"]}
-    assert mounted == claimed | {each["name"] for each in pod["spec"]["volumes"]}
+    mounted = {mount["name"] for mount in container["volumeMounts"]}
+    claimed = {template["metadata"]["name"] for template in stateful["volumeClaimTemplates"]}
+    assert mounted == claimed | {volume["name"] for volume in pod["spec"]["volumes"]}
     for probe in ("livenessProbe", "readinessProbe"):
         assert container[probe]["httpGet"]["port"] == "http"
     assert container["image"] == f"ss-govern:{ssgovern.__version__}"

@@ -32,7 +32,11 @@ def shown() -> Iterator[tuple[str, str]]:
 
 def options_of(command: click.Command) -> set[str]:
     """Return the names of a command's options."""
-    return {name for each in command.params for name in (*each.opts, *each.secondary_opts)}
+    return {
+        name
+        for parameter in command.params
+        for name in (*parameter.opts, *parameter.secondary_opts)
+    }
 
 
 def names_below(group: click.Group) -> Iterator[str]:

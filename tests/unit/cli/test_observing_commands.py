@@ -46,7 +46,7 @@ def test_the_commands_show_sessions_and_events(tmp_path: Path) -> None:
                 assert "registered" in lines[0]
                 assert "orders 10.0.0.1:1, weight 5 -> 7" in lines[1]
                 told = json.loads(call(address, "events", "orders", "--json").output)["events"]
-                assert [each["event"] for each in told] == ["registered", "updated"]
+                assert [entry["event"] for entry in told] == ["registered", "updated"]
                 assert told[1]["changes"] == [{"name": "weight", "before": "5", "after": "7"}]
                 assert call(address, "events", "billing").exit_code == 0
                 assert call(address, "events", "--events", "3").exit_code == 2

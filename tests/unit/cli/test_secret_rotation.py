@@ -13,9 +13,9 @@ def nodes_of(*accepts: str) -> list[NodeSecrets]:
     """Return nodes by the secrets they accept, "?" for one that does not answer."""
     return [
         NodeSecrets(number, f"n{number}", answered=False)
-        if each == "?"
-        else NodeSecrets(number, f"n{number}", tuple(each), FILE)
-        for number, each in enumerate(accepts, 1)
+        if accept == "?"
+        else NodeSecrets(number, f"n{number}", tuple(accept), FILE)
+        for number, accept in enumerate(accepts, 1)
     ]
 
 

@@ -37,7 +37,7 @@ def send(stores: Stores, at_ms: int, *metrics: Any, **process: Any) -> Any:
 
 def lines(stores: Stores, *others: Stores, name: str = "orders", **query: Any) -> dict[str, Any]:
     [metric] = stores.ask(AppMetricsQuery(service="shop", name=name, **query), *others).metrics
-    return {each.name: each for each in metric.lines}
+    return {line.name: line for line in metric.lines}
 
 
 def orders(minute: int, temporality: int, start_minute: int = 0) -> Any:
@@ -63,7 +63,7 @@ def test_sums_and_rates_survive_restarts_and_several_collectors(
             send(collectors[minute % 2], NOW_MS + minute * MINUTE, sent)
     [line] = lines(*collectors, since="10m").values()
     assert line.total.count == pytest.approx(600)
-    assert [each.rate for each in line.points] == pytest.approx([1] * 60)
+    assert [sample.rate for sample in line.points] == pytest.approx([1] * 60)
     assert lines(*collectors, since="210s")[""].total.count == pytest.approx(210)
 
 
@@ -82,7 +82,7 @@ def test_a_delta_after_an_idle_time_stays_in_its_minute(opened: Opening) -> None
     for minute in (1, 5):
         send(stores, NOW_MS + minute * MINUTE, orders(minute, DELTA))
     points = lines(stores, since="5m", points=5)[""].points
-    assert [each.count for each in points] == pytest.approx([60, 0, 0, 0, 60])
+    assert [sample.count for sample in points] == pytest.approx([60, 0, 0, 0, 60])
 
 
 def test_a_chart_ends_where_the_slowest_process_has_reported(opened: Opening) -> None:
@@ -91,7 +91,9 @@ def test_a_chart_ends_where_the_slowest_process_has_reported(opened: Opening) ->
     for at_s, instance in ((60, "a"), (90, "b"), (120, "a")):
         one = point(NOW_MS, NOW_MS + 1000 * at_s, as_int=at_s)
         send(stores, NOW_MS + 1000 * at_s, counter("orders", one), instance=instance)
-    assert [each.rate for each in lines(stores, since="2m")[""].points] == pytest.approx([2] * 9)
+    assert [sample.rate for sample in lines(stores, since="2m")[""].points] == pytest.approx(
+        [2] * 9
+    )
 
 
 def test_an_export_in_several_requests_does_not_shorten_the_delay(opened: Opening) -> None:
@@ -112,7 +114,7 @@ def test_a_metric_is_split_and_filtered(opened: Opening) -> None:
         send(stores, at_ms, threads, version="v2", instance="b")
 
     def counts(**query: str) -> dict[str, float]:
-        return {name: round(each.total.count) for name, each in lines(stores, **query).items()}
+        return {name: round(line.total.count) for name, line in lines(stores, **query).items()}
 
     assert counts(by="pay") == counts(by="attribute.pay") == {"卡": 5, "cash": 2}
     assert counts(by="version") == {"v1": 7, "v2": 0}
@@ -132,7 +134,7 @@ def test_a_gauge_holds_until_its_next_point_is_overdue(opened: Opening) -> None:
     assert lines(stores, name="depth")[""].total.sum == 8
     stores.now_ms = NOW_MS + 150_000
     [line] = lines(stores, name="depth", since="150s", points=5).values()
-    assert [(each.sum, each.max) for each in line.points] == [
+    assert [(sample.sum, sample.max) for sample in line.points] == [
         (5, 5),
         (5, 5),
         (6, 6),
@@ -203,7 +205,7 @@ def test_bad_points_are_counted_and_the_others_are_kept(opened: Opening) -> None
         {"name": "change", "sum": level},
         counter("orders", point(*times, {"note": "x" * 999}, as_int=1)),
     )
-    assert [each.name for each in stores.ask(AppMetricsQuery()).metrics] == ["orders"]
+    assert [metric.name for metric in stores.ask(AppMetricsQuery()).metrics] == ["orders"]
     assert {why: n for (_, why), n in stores.losses().items()} == {
         "invalid": 3,
         "ignored": 1,
@@ -246,7 +248,7 @@ def test_the_python_sdk_of_opentelemetry(opened: Opening, temporality: str) -> N
             stores.send("metrics", encode_metrics(exported).SerializeToString())
         provider.shutdown()
     stores.now_ms += 100
-    by_parity = {name: each.total.count for name, each in lines(stores, by="even").items()}
+    by_parity = {name: line.total.count for name, line in lines(stores, by="even").items()}
     assert by_parity == pytest.approx({"true": 100, "false": 100})
     assert lines(stores, name="busy")[""].total.max == 2
     for name in ("took", "size"):
@@ -274,7 +276,7 @@ def test_micrometers_processor_time_is_stored_in_seconds(opened: Opening) -> Non
     send(stores, NOW_MS, used)
     stores.now_ms += MINUTE
     [runtime] = stores.ask(RuntimesQuery(service="shop")).runtimes
-    assert [each.value for each in runtime.samples] == [0.5]
+    assert [sample.value for sample in runtime.samples] == [0.5]
 
 
 @pytest.mark.parametrize("is_late", [False, True])
@@ -320,7 +322,7 @@ def test_a_gauge_ends_at_its_staleness_marker(opened: Opening) -> None:
     send(stores, NOW_MS + 15_000, gauge("depth", point(0, NOW_MS + 15_000, flags=1)))
     stores.now_ms += 1_000
     [line] = lines(stores, name="depth").values()
-    assert ([each.sum for each in line.points], line.total.sum) == ([5], None)
+    assert ([sample.sum for sample in line.points], line.total.sum) == ([5], None)
 
 
 def test_the_delay_of_deltas_is_not_that_of_gauges(opened: Opening) -> None:

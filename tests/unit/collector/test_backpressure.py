@@ -55,14 +55,14 @@ def test_held_input_arrives_whole_and_in_order() -> None:
         backpressure = Backpressure()
         connections = [Connection(backpressure) for _ in range(200)]
         with backpressure.held():
-            for each in connections:
-                each.send(b"a")
+            for connection in connections:
+                connection.send(b"a")
             await asyncio.sleep(1)
-            assert {each.received for each in connections} == {b""}
-        for each in connections:
-            each.send(b"b")
+            assert {connection.received for connection in connections} == {b""}
+        for connection in connections:
+            connection.send(b"b")
         await asyncio.sleep(1)
-        assert {each.received for each in connections} == {b"ab"}
+        assert {connection.received for connection in connections} == {b"ab"}
 
     in_virtual_time(run)
 

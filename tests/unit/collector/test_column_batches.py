@@ -38,9 +38,11 @@ def test_rows_are_read_back_as_written(count: int) -> None:
         connection.commit()
         assert connection.execute("select * from t").fetchall() == rows
         indexes = memoryview(array("q", rng.choices(range(count), k=2 * count)))[::2]
-        indexed = [IndexedColumn(each, indexes) for each in zip(*rows, strict=True)]
+        indexed = [IndexedColumn(column, indexes) for column in zip(*rows, strict=True)]
         append_columns(connection.execute("delete from t"), "t", TYPES, indexed)
-        assert connection.execute("select * from t").fetchall() == [rows[each] for each in indexes]
+        assert connection.execute("select * from t").fetchall() == [
+            rows[index] for index in indexes
+        ]
 
 
 @pytest.mark.parametrize("table", ["missing", "small"])

@@ -25,7 +25,7 @@ def stores(tmp_path: Path) -> Iterator[Stores]:
 
 def _groups(stores: Stores, by: Any, **fields: Any) -> dict[str, tuple[int, int]]:
     answer = stores.ask(q.BreakdownQuery(service="orders", by=by, top=2_000, **fields))
-    return {each.name: (each.calls, each.errors) for each in answer.groups}
+    return {group.name: (group.calls, group.errors) for group in answer.groups}
 
 
 def _made(count: int, status_class: int = 2, at_ms: int = AT_MS, **fields: Any) -> Any:
@@ -100,7 +100,7 @@ def test_an_instance_behind_a_proxy_shows_its_own_latency(
         stores.send("report", report("orders", instance=f"{name}#1", calls=[served]))
     assert _groups(stores, "instance") == {"a": (30, 0), "b": (10, 10), "c": (5, 5)}
     groups = stores.ask(q.BreakdownQuery(service="orders", by="instance")).groups
-    assert {each.name: each.p50_ms for each in groups} == pytest.approx(medians, rel=0.03)
+    assert {group.name: group.p50_ms for group in groups} == pytest.approx(medians, rel=0.03)
 
 
 def test_many_instances_share_a_name_until_places_are_free(stores: Stores) -> None:
@@ -146,4 +146,4 @@ def test_a_marked_failure_is_an_error_unless_a_query_leaves_it_out(
     for by, name in (("service", "orders"), ("version", "v1"), ("instance", "a")):
         assert _groups(stores, by) == {name: (10, 4)}
         plain = q.BreakdownQuery(service="orders", by=by).focused(has_marked=False)
-        assert [(each.calls, each.errors) for each in stores.ask(plain).groups] == [(10, 0)]
+        assert [(group.calls, group.errors) for group in stores.ask(plain).groups] == [(10, 0)]

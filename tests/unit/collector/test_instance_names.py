@@ -35,13 +35,13 @@ def stores(tmp_path: Path) -> Iterator[Stores]:
 
 
 def _serve(stores: Stores, own_id: str, *stated: str, service: str = "cart") -> None:
-    spans = [span(SERVER, {"ssg.instance": each} if each else {}) for each in stated]
+    spans = [span(SERVER, {"ssg.instance": name} if name else {}) for name in stated]
     stores.send("traces", spans_of(service, *spans, resource={"service.instance.id": own_id}))
 
 
 def _calls(stores: Stores, service: str = "cart") -> dict[str, int]:
     found = stores.ask(q.BreakdownQuery(service=service, by="instance"))
-    return {each.name: each.calls for each in found.groups}
+    return {group.name: group.calls for group in found.groups}
 
 
 def test_later_spans_and_logs_count_at_the_address(stores: Stores) -> None:
@@ -54,7 +54,7 @@ def test_later_spans_and_logs_count_at_the_address(stores: Stores) -> None:
     line = {"body": {"string_value": "paid"}, "time_unix_nano": (NOW_MS - 1000) * 10**6}
     logs = [{"resource": resource, "scope_logs": [{"log_records": [line]}]}]
     stores.send("logs", ExportLogsServiceRequest(resource_logs=logs).SerializeToString())
-    assert [each.instance for each in stores.ask(q.LogsQuery()).logs] == ["10.0.0.1:80"]
+    assert [log.instance for log in stores.ask(q.LogsQuery()).logs] == ["10.0.0.1:80"]
 
 
 def test_a_chosen_id_and_other_services_keep_their_names(stores: Stores) -> None:
@@ -81,7 +81,7 @@ def _export(stores: Stores, own_id: str, marks: dict[str, str], threads: int) ->
 
 def _threads(stores: Stores) -> dict[str, list[float]]:
     found = stores.ask(q.RuntimesQuery()).runtimes
-    return {each.instance: [e.value for e in each.samples] for each in found}
+    return {runtime.instance: [e.value for e in runtime.samples] for runtime in found}
 
 
 @pytest.mark.parametrize("is_in_span", [False, True])
@@ -118,7 +118,7 @@ def test_the_agents_sampling_changes_no_count(stores: Stores, sampled: int, stat
         *[(CLIENT, http | {"server.address": "10.0.0.2"})] * 2,
         (CLIENT, {"rpc.system": "apache_dubbo", "server.address": "10.0.0.3"}),
     ]
-    spans = [span(*each, trace_state=state) for each in kinds * sampled]
+    spans = [span(*kind, trace_state=state) for kind in kinds * sampled]
     spans += [span(CLIENT, {"db.system": "mysql"}), span(5, {"messaging.system": "kafka"})]
     stores.send("traces", spans_of("cart", *spans, resource={"service.instance.id": _ONE}))
     assert edges_in(stores.ask(q.TopologyQuery())) == {
@@ -128,7 +128,7 @@ def test_the_agents_sampling_changes_no_count(stores: Stores, sampled: int, stat
         ("kafka", "cart"): 1,
     }
     assert _calls(stores) == {"10.0.0.1:80": 101}
-    assert not any(each.errors for each in stores.ask(q.ServiceCallsQuery()).services)
+    assert not any(service.errors for service in stores.ask(q.ServiceCallsQuery()).services)
     assert stores.writer.stored["spans"] == len(spans)
 
 

@@ -33,7 +33,7 @@ def record(body: str, attributes: Any = (), **fields: Any) -> dict[str, Any]:
 
 def request(service: str, *scopes: list[dict[str, Any]]) -> ExportLogsServiceRequest:
     resource = {"attributes": key_values({"service.name": service})}
-    group = {"resource": resource, "scope_logs": [{"log_records": each} for each in scopes]}
+    group = {"resource": resource, "scope_logs": [{"log_records": scope} for scope in scopes]}
     return ExportLogsServiceRequest(resource_logs=[group])
 
 
@@ -51,7 +51,7 @@ def test_a_bad_byte_costs_only_itself(stores: Stores, form: str) -> None:
     body = body.replace(b"GBK!", "订单".encode("gbk")).replace(b"~", b"\xff")
     stores.send("logs", body, is_json=form == "json")
     found = lines(stores, form)
-    assert [each.body for each in found] == ["好", "订单", "a\ufffdb" * 50]
+    assert [line.body for line in found] == ["好", "订单", "a\ufffdb" * 50]
     assert found[2].attributes == {"k": "好\ufffd"}
     with pytest.raises(InvalidArgumentError):
         stores.send("logs", body[:-3], is_json=form == "json")
@@ -78,8 +78,8 @@ def test_a_long_stack_trace_keeps_its_ends_and_gives_its_type(stores: Stores) ->
     assert first.body.startswith("a.ServletException: failed\n")
     assert "Caused by: a.SqlError: no pool" in first.body
     assert first.body.endswith("\tat last")
-    for each in (first, second):
-        assert (each.level, each.attributes["exception.type"]) == ("error", "a.ServletException")
+    for line in (first, second):
+        assert (line.level, line.attributes["exception.type"]) == ("error", "a.ServletException")
 
 
 def test_a_level_is_found_wherever_it_is(stores: Stores) -> None:
@@ -93,9 +93,9 @@ def test_a_level_is_found_wherever_it_is(stores: Stores) -> None:
         ("warning", record("\x1b[33mWARN\x1b[0m low")),
         ("info", record("no error")),
     ]
-    stores.send("logs", request("levels", [each for _, each in sent]).SerializeToString())
+    stores.send("logs", request("levels", [line for _, line in sent]).SerializeToString())
     found = lines(stores, "levels")
-    assert [each.level for each in found] == [level for level, _ in sent]
+    assert [line.level for line in found] == [level for level, _ in sent]
     assert found[5].body == "WARN low"
 
 
@@ -112,24 +112,24 @@ def test_lines_of_one_millisecond_keep_their_order(stores: Stores) -> None:
         logs = [{"body": str(first + n), "time_us": AT_NS // 1000} for n in range(4)]
         stores.send("report", report("sdk", reporter=b"r" * 16, sequence=first + 1, logs=logs))
     for service in ("otlp", "sdk"):
-        assert [int(each.body) for each in lines(stores, service)] == list(range(24))
+        assert [int(line.body) for line in lines(stores, service)] == list(range(24))
 
 
 def test_a_millisecond_that_spans_many_requests_keeps_its_order(stores: Stores) -> None:
     """A sender without batching makes a request for each line, and they may arrive in any order."""
-    for number in (each * 7 % 12 for each in range(12)):
+    for number in (index * 7 % 12 for index in range(12)):
         seen_ns = AT_NS + number * 50_000
         line = record(str(number), time_unix_nano=AT_NS, observed_time_unix_nano=seen_ns)
         stores.send("logs", request("single", [line]).SerializeToString())
-    assert [int(each.body) for each in lines(stores, "single")] == list(range(12))
+    assert [int(entry.body) for entry in lines(stores, "single")] == list(range(12))
 
 
 def test_requests_whose_times_are_all_equal_keep_the_order_of_arrival(stores: Stores) -> None:
     """A repeat of an earlier request neither adds a line nor moves one."""
     for number in (*range(12), 3):
-        pair = [record(str(2 * number + each), time_unix_nano=AT_NS) for each in (0, 1)]
+        pair = [record(str(2 * number + offset), time_unix_nano=AT_NS) for offset in (0, 1)]
         stores.send("logs", request("equal", pair).SerializeToString())
-    assert [int(each.body) for each in lines(stores, "equal")] == list(range(24))
+    assert [int(line.body) for line in lines(stores, "equal")] == list(range(24))
 
 
 def test_a_search_finds_the_newest_lines_wherever_they_are_stored(
@@ -137,9 +137,9 @@ def test_a_search_finds_the_newest_lines_wherever_they_are_stored(
 ) -> None:
     """Reading a file's last rows first hides no line that arrived out of order."""
     monkeypatch.setattr("ssgovern.collector.store.segments._STRETCH_ROWS", (4, 16))
-    numbers = [each * 7 % 50 for each in range(50)]
-    logs = [{"body": f"mixed {each}", "time_us": AT_NS // 1000 + each} for each in numbers]
+    numbers = [index * 7 % 50 for index in range(50)]
+    logs = [{"body": f"mixed {number}", "time_us": AT_NS // 1000 + number} for number in numbers]
     stores.send("report", report("mixed", logs=logs))
     for limit in (2, 50):
         found = stores.ask(q.LogsQuery(text="mixed", limit=limit)).logs
-        assert [each.body for each in found] == [f"mixed {49 - n}" for n in range(limit)]
+        assert [line.body for line in found] == [f"mixed {49 - n}" for n in range(limit)]

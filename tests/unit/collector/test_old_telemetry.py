@@ -26,7 +26,7 @@ def test_a_directory_is_kept() -> None:
     assert WITH_METRICS
 
 
-@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda each: each.parent.name)
+@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.parent.name)
 def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: Path) -> None:
     """Its calls, records and samples can be read and added to, at the time of their writing."""
     extract(archive, tmp_path)
@@ -40,7 +40,7 @@ def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: 
             assert (edge.caller, edge.callee) == ("web", "orders")
             assert (edge.calls, edge.errors) == (10 * reports, reports)
             assert (edge.p50_ms, edge.p99_ms) == pytest.approx((16, 1022), rel=0.01)
-        assert [each.name for each in stores.ask(q.BreakdownQuery()).groups] == ["GET /o"]
+        assert [group.name for group in stores.ask(q.BreakdownQuery()).groups] == ["GET /o"]
         by_instance = stores.ask(q.BreakdownQuery(by="instance", since="24h")).groups
         has_instances = '"format": 1' not in identity
         assert [(e.name, e.errors) for e in by_instance] == [("o1", 2)] * has_instances
@@ -55,7 +55,7 @@ def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: 
         assert len(stores.ask(q.LogSummaryQuery(since="3d", text="host.name=box")).points) == 3
         machine, runtime = sorted(
             stores.ask(q.SampleSeriesQuery(since="30d", points=1000)).series,
-            key=lambda each: each.service,
+            key=lambda series: series.service,
         )
         assert (machine.machine, runtime.instance) == ("box", "w1")
         assert [mean for _, mean, _ in runtime.points] == [1, 2, 3, 4]
@@ -70,7 +70,7 @@ def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: 
         assert [e.total.refused for e in stores.ask(q.RuleCountsQuery(since="30d")).counts] == [3]
 
 
-@pytest.mark.parametrize("archive", WITH_METRICS, ids=lambda each: each.parent.name)
+@pytest.mark.parametrize("archive", WITH_METRICS, ids=lambda path: path.parent.name)
 def test_a_collector_opens_the_metrics_of_an_older_version(archive: Path, tmp_path: Path) -> None:
     """Counters, gauges and histograms can be read in every resolution, and added to."""
     extract(archive, tmp_path)

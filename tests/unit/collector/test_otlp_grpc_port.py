@@ -76,7 +76,7 @@ def test_calls_of_any_size_and_compression_are_stored(
             for compression in grpc.Compression
             for count in (0, 1, 300)
         ]
-        assert {each.result() for each in sent} == {b""}
+        assert {call.result() for call in sent} == {b""}
 
     assert serve(tmp_path, use) == (903, ["good"])
 

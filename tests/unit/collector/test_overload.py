@@ -50,8 +50,8 @@ FAILED = {"status": {"code": 2}}
 def lasting(seconds: str) -> str:
     """Play one round a second: `r` has a refusal, `w` a long wait. `#` marks lasting overload."""
     gauge, marks = OverloadGauge(), ""
-    for now_s, each in enumerate(seconds):
-        gauge.on_round(now_s, 2.0 if each == "w" else 0.6, has_refused=each == "r")
+    for now_s, second in enumerate(seconds):
+        gauge.on_round(now_s, 2.0 if second == "w" else 0.6, has_refused=second == "r")
         marks += "#" if gauge.is_lasting else "."
     return marks
 
@@ -104,7 +104,7 @@ def lines_of(*lines: tuple[str, int, int]) -> bytes:
 
 
 def signs(stores: Stores) -> dict[str, int]:
-    return {each.sign: each.times for each in stores.ask(q.SignsQuery(is_summed=True)).signs}
+    return {sign.sign: sign.times for sign in stores.ask(q.SignsQuery(is_summed=True)).signs}
 
 
 def test_all_calls_count_once_and_only_notable_traces_are_stored(stores: Stores) -> None:
@@ -126,7 +126,7 @@ def test_all_calls_count_once_and_only_notable_traces_are_stored(stores: Stores)
     assert (stores.writer.stored["spans"], stores.losses()) == (5, {("spans", "counted-only"): 4})
     assert "only counted, under overload" in stores.writer.problem
     [totals] = stores.ask(q.TotalsQuery()).collectors
-    assert [(each.why, each.count) for each in totals.losses] == [("counted-only", 4)]
+    assert [(loss.why, loss.count) for loss in totals.losses] == [("counted-only", 4)]
 
 
 LINES = [
@@ -139,7 +139,7 @@ LINES = [
 def test_all_lines_count_once_and_only_notable_ones_are_stored(stores: Stores) -> None:
     assert stores.send("logs", lines_of(*LINES)).dropped == {"counted-only": 4}
     assert stores.send("logs", lines_of(*LINES)).is_repeat
-    assert {each.body for each in stores.ask(q.LogsQuery()).logs} == {e[0] for e in LINES[4:]}
+    assert {log.body for log in stores.ask(q.LogsQuery()).logs} == {e[0] for e in LINES[4:]}
     assert signs(stores) == {"logs": 11, "error-logs": 3}
 
 
@@ -259,7 +259,7 @@ def test_only_a_long_queue_is_strained_by_waiting(
 
     with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
         outcomes = asyncio.run(run(Intake(stores.writer, thread, lambda: NOW_MS)))
-    assert {bool(each.dropped) for each in outcomes} == {is_shed}
+    assert {bool(outcome.dropped) for outcome in outcomes} == {is_shed}
 
 
 def test_samples_arrive_while_spans_are_refused(stores: Stores) -> None:
@@ -284,7 +284,7 @@ def test_samples_arrive_while_spans_are_refused(stores: Stores) -> None:
     with ThreadPoolExecutor(1) as thread:
         assert asyncio.run(run(Intake(stores.writer, thread, lambda: NOW_MS))) == {"overload": 1}
     [runtime] = stores.ask(q.RuntimesQuery()).runtimes
-    assert [(each.name, each.value) for each in runtime.samples] == [("jvm.thread.count", 7)]
+    assert [(sample.name, sample.value) for sample in runtime.samples] == [("jvm.thread.count", 7)]
     assert not stores.ask(q.AppMetricsQuery()).metrics
 
 
@@ -297,10 +297,10 @@ def test_a_full_batch_ends_the_gathering(
     monkeypatch.setattr(limits, "TELEMETRY_GATHER_SMALL_MS", 3_600_000)
     monkeypatch.setattr(intake_module, "_REQUEST_WAIT_MS", 3_600_000)
     monkeypatch.setattr(intake_module, "_SILENCE_S", 3_600)
-    ids = [random.Random(each).getrandbits(128) for each in range(512)]
-    body = spans_of("a", *(span(**of(each)) for each in ids))
+    ids = [random.Random(index).getrandbits(128) for index in range(512)]
+    body = spans_of("a", *(span(**of(number)) for number in ids))
     if signal == "logs":
-        body = lines_of(*(("an order was paid", 9, each) for each in ids))
+        body = lines_of(*(("an order was paid", 9, number) for number in ids))
     body = gzip.compress(body) if is_compressed else body
 
     async def run(intake: Intake) -> None:
@@ -320,8 +320,8 @@ def test_counts_of_an_outage_are_incomplete_also_after_further_restarts(tmp_path
     """The first start is no outage, and neither is a time without traffic."""
 
     def down_s(stores: Stores, query: Any) -> list[tuple[int, ...]]:
-        periods = (e for each in stores.ask(query).missing for e in each.down_ms)
-        return [tuple((ms - NOW_MS) // 1000 for ms in each) for each in periods]
+        periods = (e for collector in stores.ask(query).missing for e in collector.down_ms)
+        return [tuple((ms - NOW_MS) // 1000 for ms in period) for period in periods]
 
     with closing(Stores(tmp_path)) as stores:
         stores.writer.counts.note_start(NOW_MS // 1000)
@@ -347,6 +347,8 @@ def test_a_search_of_an_overloaded_period_says_so(stores: Stores) -> None:
     stores.writer.shed(is_overloaded=False)
     stores.maintain(later_s=120)
     for query in (q.TracesQuery(), q.LogsQuery()):
-        assert ["overloaded" in each.reason for each in stores.ask(query).missing] == [True]
+        assert ["overloaded" in collector.reason for collector in stores.ask(query).missing] == [
+            True
+        ]
     for query in (q.TracesQuery(since="1m"), q.ServiceCallsQuery()):
         assert not stores.ask(query).missing

@@ -16,7 +16,7 @@ _TRACES = "opentelemetry.proto.collector.trace.v1.TraceService"
 
 def counted(folder: Path, *calls: dict[str, str]) -> int:
     with closing(Stores(folder)) as stores:
-        stores.send("traces", spans_of("web", *(span(CLIENT, each, ms=5000) for each in calls)))
+        stores.send("traces", spans_of("web", *(span(CLIENT, call, ms=5000) for call in calls)))
         return sum(edges_in(stores.ask(q.TopologyQuery())).values())
 
 

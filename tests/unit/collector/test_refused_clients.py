@@ -59,7 +59,7 @@ def export(exporter: Any) -> None:
 
 
 def logged(caplog: pytest.LogCaptureFixture, by: str) -> list[str]:
-    return [each.getMessage() for each in caplog.records if each.name.startswith(by)]
+    return [record.getMessage() for record in caplog.records if record.name.startswith(by)]
 
 
 def refusal_of(address: str, **options: Any) -> str:
@@ -136,4 +136,4 @@ def test_http_at_the_grpc_port_of_nacos(tmp_path: Path, caplog: pytest.LogCaptur
         assert (response.status_code, "Nacos's HTTP port" in response.text) == (400, True)
 
     with_nacos(tmp_path, body, {"nacos.port": str(port)})
-    assert sum("Nacos port for gRPC refuses" in each for each in caplog.messages) == 1
+    assert sum("Nacos port for gRPC refuses" in message for message in caplog.messages) == 1

@@ -24,7 +24,7 @@ def process(root: Path, number: int, of: int = 2) -> closing[Stores]:
 
 
 def calls(first: Stores, *others: Stores) -> int:
-    return sum(each.calls for each in first.ask(ServiceCallsQuery(), *others).services)
+    return sum(service.calls for service in first.ask(ServiceCallsQuery(), *others).services)
 
 
 @pytest.mark.parametrize("was_stored", [True, False])

@@ -31,7 +31,9 @@ def _defer(stores: Stores, body: bytes, **options: Any) -> Any:
 
 
 def _calls(stores: Stores) -> dict[str, int]:
-    return {each.service: each.calls for each in stores.ask(q.ServiceCallsQuery()).services}
+    return {
+        service.service: service.calls for service in stores.ask(q.ServiceCallsQuery()).services
+    }
 
 
 def _crash(stores: Stores) -> None:

@@ -90,12 +90,14 @@ def test_the_counts_of_a_switch_outlive_it() -> None:
 def test_counts_add_up_over_processes_collectors_and_days(stores: Stores, tmp_path: Path) -> None:
     """Sums are exact at every resolution."""
     with closing(Stores(tmp_path / "other")) as other:
-        for each, at_ms in ((stores, AT_MS), (stores, AT_MS), (other, AT_MS - 60_000)):
-            each.send("report", report("orders", rules=[counted(5, 2, rule="r", time_ms=at_ms)]))
+        for collector, at_ms in ((stores, AT_MS), (stores, AT_MS), (other, AT_MS - 60_000)):
+            collector.send(
+                "report", report("orders", rules=[counted(5, 2, rule="r", time_ms=at_ms)])
+            )
         [found] = stores.ask(RuleCountsQuery(points=90), other).counts
-        assert [each[1:3] for each in found.points] == [(5, 2), (10, 4)]
-        for each in (stores, other):
-            each.maintain(later_s=3 * 86_400)
+        assert [point[1:3] for point in found.points] == [(5, 2), (10, 4)]
+        for collector in (stores, other):
+            collector.maintain(later_s=3 * 86_400)
         for since in ("4d", "30d"):
             found = stores.ask(RuleCountsQuery(since=since), other)
             assert _totals(found) == {("orders", "r"): (15, 6)}

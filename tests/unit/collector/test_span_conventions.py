@@ -25,7 +25,7 @@ def stores(tmp_path: Path) -> Iterator[Stores]:
 
 def _routes(stores: Stores, service: str, **fields: Any) -> dict[str, int]:
     groups = stores.ask(q.BreakdownQuery(service=service, **fields)).groups
-    return {each.name: each.calls for each in groups}
+    return {group.name: group.calls for group in groups}
 
 
 def test_a_queue_joins_producers_and_consumers(stores: Stores) -> None:
@@ -66,7 +66,7 @@ def test_databases_have_operations_and_embedded_ones_an_owner(stores: Stores) ->
     """The operation is the first word of the span's name if no attribute gives it."""
     for service in ("a", "b"):
         names = ("SELECT shop", "SELECT * FROM t", "UPDATE")
-        made = [span(CLIENT, {"db.system": "sqlite"}, name=each) for each in names]
+        made = [span(CLIENT, {"db.system": "sqlite"}, name=name) for name in names]
         stores.send("traces", spans_of(service, *made))
     assert edges_in(stores.ask(q.TopologyQuery())) == {("a", "sqlite@a"): 3, ("b", "sqlite@b"): 3}
     assert _routes(stores, "sqlite@a") == {"SELECT": 2, "UPDATE": 1}

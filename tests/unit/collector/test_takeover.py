@@ -58,8 +58,8 @@ def figures(stores: Stores, *others: Stores) -> list[Any]:
             stores.ask(q.TopologyQuery(since=since), *others).edges,
             stores.ask(q.ServiceCallsQuery(since=since), *others).services,
             stores.ask(q.CallSeriesQuery(service="db", since=since), *others).series,
-            sorted((each.service, each.points) for each in series),
-            sum(each.total.refused for each in rules),
+            sorted((line.service, line.points) for line in series),
+            sum(rule.total.refused for rule in rules),
             round(metric.lines[0].total.count),
             len(stores.ask(q.TracesQuery(since=since), *others).traces),
             len(stores.ask(q.LogsQuery(since=since), *others).logs),
@@ -90,7 +90,7 @@ def test_one_directory_answers_as_two_did(tmp_path: Path) -> None:
         stores.maintain(3_700)
         for since in RANGES[1:]:
             edges = stores.ask(q.TopologyQuery(since=since)).edges
-            counted = {each.caller: each.calls for each in edges if each.callee == "db"}
+            counted = {edge.caller: edge.calls for edge in edges if edge.callee == "db"}
             assert counted == {"web": 4, "orders": 4, "cart": 2}
 
 

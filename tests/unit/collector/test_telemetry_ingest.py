@@ -134,7 +134,7 @@ def test_old_and_new_conventions_name_a_call(kind: int, attributes: Any, wanted:
 
 def test_routes_of_go_servers_come_from_span_names() -> None:
     """Go's HTTP library names the route only there; other libraries' names are not trusted."""
-    spans = [span(name=each) for each in ("GET /a/{id}", "GET /b", "GET /a/{id}", "GET")]
+    spans = [span(name=name) for name in ("GET /a/{id}", "GET /b", "GET /a/{id}", "GET")]
     spans.append(span(SERVER, {"http.route": "/c"}, name="GET /c/1"))
     request = ExportTraceServiceRequest.FromString(spans_of("a", *spans))
 
@@ -167,7 +167,7 @@ def test_metrics_of_machines_and_runtimes_are_kept() -> None:
         ("jvm.gc.duration.sum", 1, True),
         ("system.network.io", 5, False),
     ]
-    assert len([each for each in batch.metrics if each.series.name]) == 1
+    assert len([point for point in batch.metrics if point.series.name]) == 1
     assert not batch.losses
 
 
@@ -199,7 +199,7 @@ def test_damaged_bodies_are_stored_or_refused(signal: Signal, tmp_path: Path) ->
         outcomes = stores.writer.write(damaged, NOW_MS)
         assert not stores.writer.problem
     assert len(outcomes) == len(damaged)
-    assert {type(each).__name__ for each in outcomes} == {"Stored", "InvalidArgumentError"}
+    assert {type(outcome).__name__ for outcome in outcomes} == {"Stored", "InvalidArgumentError"}
 
 
 _JSON = st.recursive(
@@ -257,7 +257,7 @@ def test_a_loaded_collector_gathers_a_row_group(
         return asyncio.create_task(intake.store(TelemetryDelivery("traces", body)))
 
     def logged_bytes() -> int:
-        return sum(each.stat().st_size for each in tmp_path.glob("records/*.wal"))
+        return sum(path.stat().st_size for path in tmp_path.glob("records/*.wal"))
 
     async def load(intake: Intake) -> None:
         writing = asyncio.create_task(intake.run())
@@ -303,7 +303,7 @@ def test_any_other_time_is_refused_by_name(text: str) -> None:
 def test_grants_apply_by_namespace_and_default_group() -> None:
     """A grant for another namespace or only for another group shows nothing."""
     patterns = [("p*", "*", "a*"), ("prod", "default", "b"), ("prod", "pay", "c"), ("x", "*", "d")]
-    assert visible_in(Reach(ServiceKey(*each) for each in patterns), "prod") == ["a*", "b"]
+    assert visible_in(Reach(ServiceKey(*pattern) for pattern in patterns), "prod") == ["a*", "b"]
 
 
 @pytest.mark.parametrize("start", ["auto", "always", "never"])

@@ -57,12 +57,12 @@ def other() -> Iterator[RecordingServer]:
 def scrape(stores: Stores, visible: Any = None) -> list[Any]:
     query = q.TotalsQuery(raw=True)
     text = encoded_answer(query, stores.ask(query, visible=visible)).decode()
-    return [each for family in text_string_to_metric_families(text) for each in family.samples]
+    return [sample for family in text_string_to_metric_families(text) for sample in family.samples]
 
 
 def total(samples: list[Any], name: str, **labels: str) -> float:
-    named = (each for each in samples if each.name == f"ssgovern_{name}")
-    return float(sum(each.value for each in named if labels.items() <= each.labels.items()))
+    named = (sample for sample in samples if sample.name == f"ssgovern_{name}")
+    return float(sum(sample.value for sample in named if labels.items() <= sample.labels.items()))
 
 
 def test_totals_count_each_call_once_in_exact_buckets(stores: Stores) -> None:
@@ -70,8 +70,8 @@ def test_totals_count_each_call_once_in_exact_buckets(stores: Stores) -> None:
     odd, seconds = 'a"b\\\nc', [1e-5, 0.124, 0.126, 0.9, 500]
     made = [calls(odd, seconds), calls(odd, [0.01], status_class=0)]
     body = report("web", calls=[*made, calls("", [0.5], is_incoming=True)])
-    for each in (body, body, report("web", namespace="prod", calls=made)):
-        stores.send("report", each)
+    for encoded in (body, body, report("web", namespace="prod", calls=made)):
+        stores.send("report", encoded)
     stores.send("traces", spans_of("bank", span(), span(span_id=b"short")))
     samples = scrape(stores)
     assert total(samples, "client_calls_total", service="web", callee=odd) == 6
@@ -82,8 +82,8 @@ def test_totals_count_each_call_once_in_exact_buckets(stores: Stores) -> None:
     assert total(samples, "server_calls_total", source="sdk") == 1
     assert total(samples, "server_calls_total", source="spans") == 1
     assert total(samples, "collector_losses_total", service="bank", why="invalid") == 1
-    assert not [each for each in scrape(stores, ["w*"]) if "bank" in each.labels.values()]
-    assert not [each for each in scrape(stores, []) if each.labels.get("service")]
+    assert not [sample for sample in scrape(stores, ["w*"]) if "bank" in sample.labels.values()]
+    assert not [sample for sample in scrape(stores, []) if sample.labels.get("service")]
 
 
 def test_totals_are_bounded(stores: Stores, monkeypatch: pytest.MonkeyPatch) -> None:

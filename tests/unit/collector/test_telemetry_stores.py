@@ -66,7 +66,7 @@ def test_two_collectors_answer_as_one_with_close_percentiles(
     for percent in (50, 90, 95, 99):
         wanted_ms = 1000 * exact[math.ceil(len(exact) * percent / 100) - 1]
         assert getattr(edge, f"p{percent}_ms") == pytest.approx(wanted_ms, rel=0.025)
-    assert [each.service for each in trace.spans] == ["a", "b"]
+    assert [member.service for member in trace.spans] == ["a", "b"]
 
 
 def test_a_repeat_changes_nothing_even_after_a_restart(tmp_path: Path) -> None:
@@ -94,7 +94,10 @@ def test_a_call_seen_by_everybody_counts_once(stores: Stores) -> None:
     graph = stores.ask(q.TopologyQuery())
     assert edges_in(graph) == {("web", "orders"): 4}
     assert (graph.edges[0].side, graph.edges[0].from_spans) == ("caller", False)
-    assert [(each.service, each.calls) for each in graph.services] == [("orders", 4), ("web", 0)]
+    assert [(service.service, service.calls) for service in graph.services] == [
+        ("orders", 4),
+        ("web", 0),
+    ]
     assert stores.ask(q.CallSeriesQuery(service="orders")).series[0].total.calls == 4
     stores.send("traces", spans_of("orders", span(), span(), span()))
     assert edges_in(stores.ask(q.TopologyQuery())) == {("web", "orders"): 4, ("", "orders"): 3}
@@ -108,7 +111,7 @@ def test_a_dead_callee_shows_its_callers_errors(stores: Stores) -> None:
     stores.send("report", report("orders", calls=[served]))
     stores.send("report", report("web", calls=sent))
     [series] = stores.ask(q.CallSeriesQuery(service="orders")).series
-    assert [(each.calls, each.errors) for each in series.points] == [(100, 0), (5, 5)]
+    assert [(point.calls, point.errors) for point in series.points] == [(100, 0), (5, 5)]
 
 
 @pytest.mark.parametrize("server_first", [False, True])
@@ -131,9 +134,9 @@ def test_an_address_becomes_the_service_that_answers_there(
 def test_spans_that_differ_only_in_their_url_have_their_own_peers(stores: Stores) -> None:
     """A client span without any address is stored, but counts as no call."""
     urls = "http://a/1", "http://b/1", "http://a/2", ""
-    stores.send("traces", spans_of("web", *(span(CLIENT, {"http.url": each}) for each in urls)))
+    stores.send("traces", spans_of("web", *(span(CLIENT, {"http.url": url}) for url in urls)))
     assert edges_in(stores.ask(q.TopologyQuery())) == {("web", "a"): 2, ("web", "b"): 1}
-    assert sorted(each.peer for each in stores.ask(q.TracesQuery()).traces) == ["", "a", "a", "b"]
+    assert sorted(trace.peer for trace in stores.ask(q.TracesQuery()).traces) == ["", "a", "a", "b"]
 
 
 def test_envoys_clusters_become_edges(stores: Stores) -> None:
@@ -154,7 +157,7 @@ def test_addresses_are_resolved_in_large_requests(stores: Stores) -> None:
     """Although only some spans of a large request are joined, every call is counted by name."""
     clients = [span(CLIENT, {"server.address": "10.1.1.1"}) for _ in range(200)]
     stores.send("traces", spans_of("web", *clients))
-    servers = [span(parent_span_id=each["span_id"]) for each in clients[:0:-1]]
+    servers = [span(parent_span_id=client["span_id"]) for client in clients[:0:-1]]
     stores.send("traces", spans_of("pay", *servers))
     assert edges_in(stores.ask(q.TopologyQuery())) == {("web", "pay"): 200}
 
@@ -248,10 +251,10 @@ def test_records_expire_by_time_and_by_size(tmp_path: Path) -> None:
         rng = random.Random(3)
         for _ in range(12):
             big = [{"x": rng.randbytes(4000).hex()} for _ in range(150)]
-            spans = [span(SERVER, each, at_ms=stores.now_ms - 50) for each in big]
+            spans = [span(SERVER, attributes, at_ms=stores.now_ms - 50) for attributes in big]
             stores.send("traces", spans_of("a", *spans))
             stores.maintain(later_s=1)
-        assert sum(each.stat().st_size for each in tmp_path.rglob("*.*")) < 8 << 20
+        assert sum(path.stat().st_size for path in tmp_path.rglob("*.*")) < 8 << 20
         assert stores.ask(q.TraceQuery(trace_id=spans[-1]["trace_id"].hex())).spans
         assert stores.ask(q.ServiceCallsQuery()).services[0].calls == 12 * 150
 
@@ -263,17 +266,17 @@ def test_a_trace_is_found_in_finished_files(stores: Stores) -> None:
     line = {"time_us": stores.now_ms * 1000, "body": "alone", "trace_id": ids[0]}
     stores.send("report", report("a", logs=[line]))
     for some in (ids[1:], ids[:2], ids[:1]):
-        spans = [span(at_ms=stores.now_ms - 50, trace_id=each) for each in some]
+        spans = [span(at_ms=stores.now_ms - 50, trace_id=trace_id) for trace_id in some]
         stores.send("traces", spans_of("a", *spans))
         stores.maintain(later_s=2 * 3600)
     trace = stores.ask(q.TraceQuery(trace_id=ids[0].hex()))
     assert (len(trace.spans), len(trace.logs)) == (2, 1)
     assert len(stores.ask(q.TraceQuery(trace_id=ids[1].hex())).spans) == 2
     assert isinstance(records, DuckRecords)
-    first, _, newest = (each.traces for each in records.files.attached)
+    first, _, newest = (file.traces for file in records.files.attached)
     assert first is not None
     assert newest is None
-    assert all(first.ranges_of(*TRACE_ID.unpack(each)) for each in ids)
+    assert all(first.ranges_of(*TRACE_ID.unpack(trace_id)) for trace_id in ids)
     assert sum(bool(first.ranges_of(*TRACE_ID.unpack(rng.randbytes(16)))) for _ in range(1000)) < 50
 
 
@@ -283,15 +286,15 @@ def test_a_trace_is_found_in_every_stretch(stores: Stores, monkeypatch: pytest.M
     rng, records = random.Random(6), stores.writer.records
     ids = [rng.randbytes(16) for _ in range(1000)]
     ids[::50], ids[1::400] = [ids[0]] * 20, [ids[1]] * 3
-    stores.send("traces", spans_of("a", *(span(trace_id=each) for each in ids)))
+    stores.send("traces", spans_of("a", *(span(trace_id=trace_id) for trace_id in ids)))
     stores.maintain(later_s=2 * 3600)
     stores.send("traces", spans_of("a", span()))
     stores.maintain()
     assert isinstance(records, DuckRecords)
     traces = records.files.attached[0].traces
     assert traces is not None
-    found = [traces.ranges_of(*TRACE_ID.unpack(each)) for each in ids]
-    assert all(sum(row in each for each in ranges) == 1 for row, ranges in enumerate(found))
+    found = [traces.ranges_of(*TRACE_ID.unpack(trace_id)) for trace_id in ids]
+    assert all(sum(row in interval for interval in ranges) == 1 for row, ranges in enumerate(found))
     assert sum(map(len, found)) < 6 * len(ids)
     scope = QueryScope("default", 0, stores.now_ms)
     assert [len(records.trace(scope, ids[n].hex(), 99)) for n in (0, 1, 999)] == [20, 3, 1]
@@ -307,7 +310,7 @@ def test_filters_are_saved_and_built_again_if_wrong(tmp_path: Path) -> None:
                 sent.append((one := span())["trace_id"])
                 stores.send("traces", spans_of("a", one))
                 stores.maintain(later_s=2 * 3600)
-            assert all(stores.ask(q.TraceQuery(trace_id=each.hex())).spans for each in sent)
+            assert all(stores.ask(q.TraceQuery(trace_id=trace_id.hex())).spans for trace_id in sent)
 
     start(sends=2)
     [saved] = tmp_path.glob("records/*.traces")
@@ -339,7 +342,7 @@ def test_a_failed_commit_keeps_the_retrys_samples(stores: Stores) -> None:
     with pytest.raises(UnavailableError):
         stores.send("report", second)
     stores.send("report", second)
-    assert [each.value for each in stores.ask(q.RuntimesQuery()).runtimes[0].samples] == [0.5]
+    assert [sample.value for sample in stores.ask(q.RuntimesQuery()).runtimes[0].samples] == [0.5]
 
 
 def test_a_damaged_file_costs_only_its_own_records(tmp_path: Path) -> None:
@@ -380,8 +383,8 @@ def test_odd_spans_are_kept_or_counted(stores: Stores) -> None:
     assert stores.send("traces", body + b"\xf8\x07\x01").dropped == {"invalid": 1}
     found = stores.ask(q.TraceQuery(trace_id="F" * 32)).spans
     assert len(found) == 4
-    assert all(abs(each.start_us / 1000 - NOW_MS) < 2000 for each in found)
-    [big] = [each for each in found if each.route == "/kept"]
+    assert all(abs(stored.start_us / 1000 - NOW_MS) < 2000 for stored in found)
+    [big] = [stored for stored in found if stored.route == "/kept"]
     assert len(big.attributes["big"]) == TELEMETRY_VALUE_CHARS_MAX
     assert stores.losses() == {("spans", "clock"): 2, ("spans", "cut"): 1, ("spans", "invalid"): 1}
 
@@ -401,7 +404,7 @@ def test_too_many_routes_are_merged_not_lost(
     monkeypatch.setattr(limits, "TELEMETRY_SERVICE_NAMES_MAX", 3)
     stores.send("report", report("a", calls=[calls("b", [1], route=f"/{n}") for n in range(10)]))
     stores.send("report", report("c", calls=[calls("b", [1], route="/c", method="GET")]))
-    groups = {each.name: each.calls for each in stores.ask(q.BreakdownQuery(service="b")).groups}
+    groups = {group.name: group.calls for group in stores.ask(q.BreakdownQuery(service="b")).groups}
     assert groups == {"(other)": 7, "/0": 1, "/1": 1, "/2": 1, "GET /c": 1}
 
 
@@ -416,7 +419,7 @@ def test_searches_treat_text_as_text(stores: Stores) -> None:
     slow, failed = span(ms=900, name=odd), span(status={"code": 2, "message": "no"})
     stores.send("traces", spans_of("a", slow, failed, span()))
     for options in ({"text": odd.upper()}, {"level": "warning"}, {"lane": "gray"}, {"text": "%"}):
-        assert [each.level for each in stores.ask(q.LogsQuery(**options)).logs] == ["error"]
+        assert [log.level for log in stores.ask(q.LogsQuery(**options)).logs] == ["error"]
     newest = stores.ask(q.LogsQuery(limit=1))
     assert (newest.logs[0].body, newest.more) == ("fine", True)
     for options, wanted in [
@@ -462,7 +465,7 @@ def test_samples_describe_machines_and_runtimes(stores: Stores) -> None:
     [machine] = stores.ask(q.MachinesQuery(service="web")).machines
     assert (machine.machine, machine.services) == ("m", ["web"])
     assert [(e.name, e.labels, e.value) for e in machine.samples] == [("system.memory", "a=b", 3)]
-    assert [each.value for each in stores.ask(q.RuntimesQuery()).runtimes[0].samples] == [2.0]
+    assert [sample.value for sample in stores.ask(q.RuntimesQuery()).runtimes[0].samples] == [2.0]
     [series] = stores.ask(q.SampleSeriesQuery(name="process.")).series
     assert [mean for _, mean, _ in series.points] == [0.5, 2.0]
     stores.maintain(later_s=600)

@@ -62,7 +62,7 @@ class Collector:
         return answer.model_copy(update={"missing": self.missing})
 
     def ask(self, query: q.TelemetryQuery[Any]) -> Any:
-        return self.stores.ask(query, *(each.stores for each in self.peers))
+        return self.stores.ask(query, *(peer.stores for peer in self.peers))
 
     def new_trace(self, *, is_sampled: bool = False) -> bytes:
         number = limits.TELEMETRY_SAMPLE_EVERY * self._rng.getrandbits(40) + (not is_sampled)
@@ -81,8 +81,8 @@ class Collector:
         traces = [self.new_trace() for _ in range(count)]
         fields["at_ms"] = self.stores.now_ms - 50
         spans = [
-            span(CLIENT, {"x": self._rng.randbytes(3_900).hex()}, trace_id=each, **fields)
-            for each in traces
+            span(CLIENT, {"x": self._rng.randbytes(3_900).hex()}, trace_id=trace, **fields)
+            for trace in traces
         ]
         self.stores.send("traces", spans_of(service, *spans))
         return traces[0]
@@ -114,11 +114,11 @@ class Collector:
 
     def levels(self) -> Counter[str]:
         summary = self.ask(q.LogSummaryQuery(**_ALL))
-        return sum((Counter(each.levels) for each in summary.points), Counter())
+        return sum((Counter(point.levels) for point in summary.points), Counter())
 
     @property
     def file_bytes(self) -> int:
-        return sum(each.stat().st_size for each in (self.directory / "records").iterdir())
+        return sum(path.stat().st_size for path in (self.directory / "records").iterdir())
 
 
 Opener = Callable[..., Collector]
@@ -136,7 +136,7 @@ def test_only_ordinary_records_go(opened: Opener) -> None:
     """Valuable traces stay whole, a warning stays alone, and all calls stay counted."""
     one = opened()
     kinds = ("failed", "slow", "error", "warning", "ordinary", "quick", "waiting")
-    traces = {each: one.new_trace() for each in kinds} | {"sampled": one.new_trace(is_sampled=True)}
+    traces = {name: one.new_trace() for name in kinds} | {"sampled": one.new_trace(is_sampled=True)}
     special: dict[str, Any] = {"failed": _FAILED, "slow": {"ms": 500}, "quick": {"ms": 499}}
     special["waiting"] = {
         "ms": 20_000,
@@ -160,7 +160,9 @@ def test_only_ordinary_records_go(opened: Opener) -> None:
 
     whole = dict.fromkeys(("failed", "slow", "error", "sampled"), (2, 2))
     gone = dict.fromkeys(("ordinary", "quick", "waiting"), (0, 0))
-    assert {k: one.kept(each) for k, each in traces.items()} == whole | gone | {"warning": (0, 1)}
+    assert {k: one.kept(trace_id) for k, trace_id in traces.items()} == whole | gone | {
+        "warning": (0, 1)
+    }
     assert one.levels() == {"error": 2, "warning": 1, "info": 7 + 10}
     assert one.ask(q.ServiceCallsQuery(**_ALL)).services == calls
     [hit] = one.ask(q.TracesQuery(**_ALL, failed=True)).traces
@@ -198,9 +200,9 @@ def test_a_trace_stays_whole_across_files_and_collectors(opened: Opener) -> None
     one.add_span(elsewhere)
     one.add_lines(elsewhere, _INFO, "calling")
     other.add_span(elsewhere, "db", **_FAILED)
-    for each in (other, one):
-        each.add_bulk()
-        each.next_file()
+    for collector in (other, one):
+        collector.add_bulk()
+        collector.next_file()
     one.add_span(late_fault, at_ms=NOW_MS, **_FAILED)
     assert other.thin_once()
     assert one.thin_once()
@@ -208,7 +210,7 @@ def test_a_trace_stays_whole_across_files_and_collectors(opened: Opener) -> None
     ordinary = one.add_bulk()
     one.next_file()
     assert one.thin_once()
-    kept = [one.kept(each) for each in (late_fault, late_rest, elsewhere, ordinary)]
+    kept = [one.kept(trace_id) for trace_id in (late_fault, late_rest, elsewhere, ordinary)]
     assert kept == [(2, 0), (2, 0), (2, 1), (0, 0)]
 
 
@@ -273,7 +275,7 @@ def test_the_largest_service_loses_its_oldest_failures_first(opened: Opener) -> 
         one.next_file()
         one.thin(budget_bytes)
         assert one.file_bytes <= budget_bytes
-    kept = [one.kept(each)[0] for each in noisy]
+    kept = [one.kept(trace_id)[0] for trace_id in noisy]
     assert (kept[0], kept[-2], one.kept(quiet)) == (0, 1, (2, 0))
     assert kept == sorted(kept)
     [state] = one.ask(q.CollectorsQuery()).collectors
@@ -344,9 +346,9 @@ def test_thinned_files_survive_a_takeover(tmp_path: Path, moves: int) -> None:
     with closing(CollectorDirectory(tmp_path / "b", random.randbytes)) as old:
         take_over(old, tmp_path / "a", TelemetrySettings(), one.stores.now_ms // 1000)
     with closing(Collector(tmp_path / "a", one.stores.now_ms)) as both:
-        assert [both.kept(each) for each in kept] == [(1, 1), (1, 0), (1, 1)]
+        assert [both.kept(trace_id) for trace_id in kept] == [(1, 1), (1, 0), (1, 1)]
         assert both.thin_once()
-        assert [both.kept(each) for each in kept] == [(1, 1), (0, 0), (1, 1)]
+        assert [both.kept(trace_id) for trace_id in kept] == [(1, 1), (0, 0), (1, 1)]
 
 
 def test_a_thinned_file_of_format_8_opens_whole(opened: Opener, tmp_path: Path) -> None:

@@ -82,7 +82,7 @@ def test_recorded_spans(sender: str) -> None:
             by_view.setdefault(view, Counter())[status_class] += sum(histogram.values())
         outcomes = expected.get(situation) or expected["left"]
         found = [by_view[view] for view in sorted(by_view, reverse=True)]
-        assert found == [_CLASSES[each] for each in outcomes.split()], situation
+        assert found == [_CLASSES[part] for part in outcomes.split()], situation
 
 
 @pytest.fixture
@@ -93,7 +93,7 @@ def stores(tmp_path: Path) -> Iterator[Stores]:
 
 def _statuses(stores: Stores, **fields: Any) -> dict[str, int]:
     found = stores.ask(q.BreakdownQuery(service="edge", by="status", **fields))
-    return {each.name: each.calls for each in found.groups}
+    return {group.name: group.calls for group in found.groups}
 
 
 def test_impatient_callers_fail_only_once_the_answers_stop(stores: Stores) -> None:
@@ -102,8 +102,8 @@ def test_impatient_callers_fail_only_once_the_answers_stop(stores: Stores) -> No
     left = [span(SERVER, get | {"error.type": "_OTHER"}, ms=200) for _ in range(10)]
     stores.send("traces", spans_of("edge", *left, span(SERVER, get)))
     assert _statuses(stores) == {"2xx": 1, "4xx": 10}
-    for each in left:
-        stores.send("traces", spans_of("edge", each))
+    for abandoned in left:
+        stores.send("traces", spans_of("edge", abandoned))
     assert _statuses(stores) == {"2xx": 1, "4xx": 16, "none": 4}
     assert len(stores.ask(q.TracesQuery(failed=True)).traces) == 10
 

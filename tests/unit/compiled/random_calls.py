@@ -43,7 +43,7 @@ def envelope(rng: random.Random) -> bytes:
 def health_check(rng: random.Random) -> bytes:
     id_ = rng.choice((b"", b"17", b"a" * 32, b"a" * 33, b'"', b"\\u0031", b'1","a":"'))
     members = b'"headers":{},', b'"requestId":"%b",' % id_
-    body = b'{%b"module":"internal"}' % b"".join(each for each in members if rng.random() < 0.7)
+    body = b'{%b"module":"internal"}' % b"".join(member for member in members if rng.random() < 0.7)
     type_ = rng.choice((b"HealthCheckRequest",) * 9 + (b"ServerCheckRequest",))
     return field(2, field(3, type_)) + field(3, field(2, body))
 

@@ -105,15 +105,17 @@ def dump(value: object, numbers: dict[int, int]) -> object:
         return value.SerializeToString(deterministic=True)
     name = type(value).__name__
     if isinstance(value, tuple | list | deque):
-        return name, [dump(each, numbers) for each in value]
+        return name, [dump(element, numbers) for element in value]
     if hasattr(value, "items") and not hasattr(value, "__dict__"):
-        return name, [(dump(key, numbers), dump(each, numbers)) for key, each in value.items()]
+        return name, [
+            (dump(key, numbers), dump(element, numbers)) for key, element in value.items()
+        ]
     if id(value) in numbers:
         return numbers[id(value)]
     numbers[id(value)] = len(numbers)
-    slots = [slot for each in type(value).__mro__ for slot in getattr(each, "__slots__", ())]
+    slots = [slot for kind in type(value).__mro__ for slot in getattr(kind, "__slots__", ())]
     names = [*slots, *getattr(value, "__dict__", ())]
-    return name, {each: dump(getattr(value, each), numbers) for each in names}
+    return name, {attribute: dump(getattr(value, attribute), numbers) for attribute in names}
 
 
 class SteppedLoop(asyncio.SelectorEventLoop):
@@ -251,9 +253,9 @@ class HistoryNode:
         return 1_700_000_000_000 + int(self.loop.now_s * 1000)
 
     def _on_changes(self, changes: list[TopicChange]) -> None:
-        for each in changes:
+        for change in changes:
             names = [name for name in TopicChange.__slots__ if name != "topic"]
-            self.changes.append((each.topic.key, [dump(getattr(each, n), {}) for n in names]))
+            self.changes.append((change.topic.key, [dump(getattr(change, n), {}) for n in names]))
 
     def connect(self) -> None:
         name = f"client-{self.rng.randrange(8)}"
@@ -379,7 +381,11 @@ class HistoryNode:
             (self.registry.registrations, self.config.publishes, self.server.heartbeats),
             (self.log.entries, self.log.batches, self.log.uncommitted),
             [connection.in_flight for connection, _ in self.connections],
-            [(each.shards, each.last_heard_ms, each.quiet_ms) for each in sessions if each],
+            [
+                (session.shards, session.last_heard_ms, session.quiet_ms)
+                for session in sessions
+                if session
+            ],
         )
 
 

@@ -198,7 +198,8 @@ def drained_and_back(rng: random.Random) -> bytes:
         (MessageType.REGISTER, register),
     )
     return b"".join(
-        encode_frame(Kind.REQUEST, type_, 1, each.SerializeToString()) for type_, each in requests
+        encode_frame(Kind.REQUEST, type_, 1, request.SerializeToString())
+        for type_, request in requests
     )
 
 
@@ -262,6 +263,6 @@ def otlp_span(rng: random.Random) -> bytes:
         b"\x85\x01" + rng.randbytes(4),
         *(attribute() for _ in range(4)),
     ]
-    fields += [each for each in others for _ in range(rng.choice((0, 1, 1, 1, 1, 1, 1, 2)))]
+    fields += [other for other in others for _ in range(rng.choice((0, 1, 1, 1, 1, 1, 1, 2)))]
     rng.shuffle(fields)
     return b"".join(fields)

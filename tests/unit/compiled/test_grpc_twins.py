@@ -32,7 +32,7 @@ def state_of(value: object) -> object:
     if isinstance(value, dict):
         value = list(value.items())
     if hasattr(value, "__iter__"):
-        return [state_of(each) for each in value]
+        return [state_of(element) for element in value]
     return [state_of(getattr(value, name)) for name in getattr(value, "__slots__", ())]
 
 
@@ -98,7 +98,7 @@ def test_connections_and_envelopes_agree(monkeypatch: pytest.MonkeyPatch) -> Non
         is_same = converse(seed) == expected
         assert is_same, f"the connection {seed} differs"
         compare_envelopes(seed)
-    assert [each for each in OF_GRPC if compiled.handled_calls()[each] < before[each] + 20] == []
+    assert [name for name in OF_GRPC if compiled.handled_calls()[name] < before[name] + 20] == []
 
 
 def test_they_leak_no_objects() -> None:

@@ -133,8 +133,8 @@ def run(request: pytest.FixtureRequest, hot_path: None, monkeypatch: pytest.Monk
             await body(node)
         finally:
             node.server.stop_accepting()
-            for each in node.sockets:
-                each.close()
+            for sock in node.sockets:
+                sock.close()
             await until(lambda: not len(node.server) and node.server.parking._epoll is None)
         assert errors == []
 
@@ -168,7 +168,9 @@ def test_every_heartbeat_of_a_batch_renews_its_session_and_is_counted(run: Run) 
 
     async def body(node: PortNode) -> None:
         clients = [await node.parked(name) for name in "abcde"]
-        sessions = [each.connection.session for each in clients if each.connection.session]
+        sessions = [
+            raw_client.connection.session for raw_client in clients if raw_client.connection.session
+        ]
         for session in sessions:
             session.last_heard_ms = 0.0
         before, began_ms = node.server.heartbeats, node.server.now_ms()
@@ -176,7 +178,9 @@ def test_every_heartbeat_of_a_batch_renews_its_session_and_is_counted(run: Run) 
         sent = (HEARTBEAT_PUSH, asking, status, HEARTBEAT_PUSH, asking)
         for client, frame in zip(clients, sent, strict=True):
             client.socket.sendall(frame)
-        await until(lambda: all(each.last_heard_ms >= began_ms for each in sessions))
+        await until(
+            lambda: all(server_session.last_heard_ms >= began_ms for server_session in sessions)
+        )
         assert node.server.heartbeats == before + 4
         assert [await clients[n].answered(1) for n in (1, 2, 4)] == [[4]] * 3
 
@@ -357,14 +361,16 @@ def test_only_subscribers_that_are_up_to_date_receive_a_change(run: Run) -> None
     async def body(node: PortNode) -> None:
         push = node.server.push
         clients = [await node.parked(name) for name in "abcde"]
-        first, behind, partly_sent, closing, last = (each.connection for each in clients)
+        first, behind, partly_sent, closing, last = (
+            raw_client.connection for raw_client in clients
+        )
         behind.behind[ORDERS] = ORIGIN
         push._unsent_frames[partly_sent] = [HEARTBEAT_PUSH]
         closing.close()
         frame = encode_frame(Kind.PUSH, MessageType.DELTA, 5, b"")
         push.deliver_all([first, behind, partly_sent, closing, last], CHANGE, [frame])
         assert push.pushes == 2
-        assert [ORDERS in each.connection.behind for each in clients] == [0, 1, 1, 1, 0]
+        assert [ORDERS in raw_client.connection.behind for raw_client in clients] == [0, 1, 1, 1, 0]
         for client, expected in ((0, 5), (1, 9), (2, 9), (4, 5)):
             clients[client].socket.sendall(request(MessageType.HEARTBEAT, 9))
             assert await clients[client].answered(1) == [expected]

@@ -63,7 +63,7 @@ def test_spans_are_read_alike() -> None:
     rng, before = random.Random(9), compiled.handled_calls()["group_spans"]
     for _ in range(ROUNDS):
         spans = [random_requests.otlp_span(rng) for _ in range(rng.choice((0, 1, 1, 1, 2)))]
-        spans = [maybe_damaged(rng, each) for each in spans] * rng.choice((1, 2))
+        spans = [maybe_damaged(rng, span) for span in spans] * rng.choice((1, 2))
         earliest_us, latest_us = rng.choice((0, 0, 0, 1, 2, -1)), rng.choice((1, 2, *[1 << 50] * 9))
         assert_agree(group_spans, spans, earliest_us, 1 << 40, latest_us, rng.choice((0, 1, 7)))
     assert compiled.handled_calls()["group_spans"] > before + ROUNDS // 4
@@ -98,7 +98,7 @@ def test_wal_records_are_encoded_alike(monkeypatch: pytest.MonkeyPatch) -> None:
             for _ in range(rng.randrange(4))
         ]
         assert_agree(
-            _note_ends, [each._replace(kind=rng.choice((1, 1, 2, 4))) for each in entries], {}
+            _note_ends, [entry._replace(kind=rng.choice((1, 1, 2, 4))) for entry in entries], {}
         )
         assert_agree(encode_records, entries, number(rng), number(rng), number(rng))
 

@@ -29,9 +29,9 @@ OF_GRPC = (
 
 
 def assert_same(seed: int, found: Seen, expected: Seen) -> None:
-    for name, one, other in zip(Seen._fields, found, expected, strict=True):
+    for name, value, other in zip(Seen._fields, found, expected, strict=True):
         # A plain comparison, because pytest would take minutes to show the difference.
-        is_same = one == other
+        is_same = value == other
         assert is_same, f"seed {seed}: the {name} differ"
 
 

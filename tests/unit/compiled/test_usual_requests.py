@@ -46,6 +46,9 @@ def test_usual_requests_do_not_fall_back(
                 if is_guarded:
                     with pytest.raises(PermissionDeniedError):
                         await registry.register("orders", host="10.0.0.1", port=1)
-            assert [each.id for each in await registry.get("pay")] == ["10.0.0.1:1", "10.0.0.2:1"]
+            assert [instance.id for instance in await registry.get("pay")] == [
+                "10.0.0.1:1",
+                "10.0.0.2:1",
+            ]
 
     for_real(body, tmp_path)

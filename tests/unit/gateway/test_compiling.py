@@ -54,7 +54,7 @@ def test_an_expression_means_the_same_over_bytes(expression: str) -> None:
 def test_a_change_of_instances_changes_endpoints_alone() -> None:
     compiler, rules = RuleCompiler(SIDECAR), rules_of(route=CANARY, lane="[{name: gray}]")
     lists = [[], [V1], [V1, V2], [replace(V1, healthy=False), replace(V2, weight=5, zone="east")]]
-    first, *others = (compiler.service("orders", rules, each) for each in lists)
+    first, *others = (compiler.service("orders", rules, instances) for instances in lists)
     for other in others:
         assert (other.host, other.clusters) == (first.host, first.clusters)
         assert other.endpoints != first.endpoints
@@ -65,15 +65,19 @@ def test_a_service_without_rules_runs_no_script_and_skips_host_names() -> None:
     compiled = RuleCompiler(GATEWAY).service("orders", NO_RULES, instances)
     assert not compiled.host["typed_per_filter_config"]
     [group] = compiled.endpoints[compiled.baseline]["endpoints"]
-    found = [each["endpoint"]["address"]["socket_address"] for each in group["lb_endpoints"]]
-    assert [each["address"] for each in found] == ["10.0.0.1", "::1"]
+    found = [
+        endpoint["endpoint"]["address"]["socket_address"] for endpoint in group["lb_endpoints"]
+    ]
+    assert [endpoint["address"] for endpoint in found] == ["10.0.0.1", "::1"]
 
 
 def test_instances_marked_as_grpc_get_http_2() -> None:
     marked = replace(V2, metadata={"protocol": "grpc"})
     compiled = RuleCompiler(GATEWAY).service("orders", rules_of(route=CANARY), [V1, marked])
     clusters = compiled.clusters.items()
-    assert [compiled.series[n].version for n, each in clusters if "http2" in str(each)] == ["v2"]
+    assert [compiled.series[n].version for n, cluster in clusters if "http2" in str(cluster)] == [
+        "v2"
+    ]
 
 
 def test_too_many_routes_are_reported_and_the_routing_is_kept_longest() -> None:

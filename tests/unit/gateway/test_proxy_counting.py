@@ -23,7 +23,7 @@ def counted(
     compiled = RuleCompiler(GATEWAY).service("orders", NO_RULES, instances)
     [prefix] = compiled.series.keys() - compiled.clusters.keys()
     grown = {f"vhost.orders.route.{prefix}": statistics.Responses(Counter(classes))}
-    text = "".join(f"{compiled.baseline}::[::1]:{each}\n" for each in hosts.split())
+    text = "".join(f"{compiled.baseline}::[::1]:{part}\n" for part in hosts.split())
     called = {"orders": Called(compiled, instances)}
     tally.add_sent(routes_by_cluster(grown), statistics.read_hosts(text), called)
     calls = {(key[6], key[4]): cells.total() for key, cells in tally.series.items()}
@@ -46,7 +46,7 @@ def test_attempts_have_the_classes_of_their_cluster() -> None:
 
 
 def test_a_failed_grpc_call_is_a_failure_despite_its_status() -> None:
-    instances = [replace(each, metadata={"protocol": "grpc"}) for each in (V1, V2)]
+    instances = [replace(instance, metadata={"protocol": "grpc"}) for instance in (V1, V2)]
     calls = counted(ProxyTally("web", ""), instances, {2: 9}, "1::rq_success::5 2::rq_error::4")
     assert calls == {("v1", 2): 5, ("v2", 5): 4}
 

@@ -31,7 +31,7 @@ class Client:
     def put(self, *keys: tuple[ResourceKind, str], is_empty: bool = False) -> None:
         for kind, name in keys:
             self.catalogue[kind][name] = EncodedResource(b"", is_empty)
-        self.order.on_changed(ResourceKey(*each) for each in keys)
+        self.order.on_changed(ResourceKey(*key) for key in keys)
 
     def remove(self, kind: ResourceKind, name: str) -> None:
         del self.catalogue[kind][name]
@@ -43,8 +43,8 @@ class Client:
 
     def sent(self, now_s: float = 1.0) -> dict[ResourceKind, list[str]]:
         pushes = self.order.pushes(now_s)
-        self.last.update({each.kind: each for each in pushes})
-        return {each.kind: sorted(each.resources) for each in pushes}
+        self.last.update({push.kind: push for push in pushes})
+        return {push.kind: sorted(push.resources) for push in pushes}
 
     def answer(self, *kinds: ResourceKind, rejection: str | None = None) -> None:
         for kind in kinds:

@@ -53,8 +53,8 @@ _PLACES: dict[str, Callable[[str, str], object]] = {
 def test_an_address_is_compared_by_its_meaning(place: str) -> None:
     """Two texts match exactly if they spell one address."""
     for ones, others in product(_SPELLINGS, repeat=2):
-        for one, other in product(ones, others):
-            assert bool(_PLACES[place](one, other)) == (ones is others), (one, other)
+        for address, other in product(ones, others):
+            assert bool(_PLACES[place](address, other)) == (ones is others), (address, other)
 
 
 def test_a_mapped_loopback_address_is_one() -> None:

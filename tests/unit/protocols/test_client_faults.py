@@ -19,7 +19,7 @@ from ssgovern.server.service import refused_clients
 
 async def named(served: Served) -> dict[str, str]:
     visit = DoctorVisit([served.registry], Mock(), {}, 0)
-    return {each.check: each.detail async for each in doctor.check(visit)}
+    return {finding.check: finding.detail async for finding in doctor.check(visit)}
 
 
 def test_a_spring_client_that_lists_unhealthy_instances(tmp_path: Path) -> None:
@@ -100,8 +100,8 @@ def test_a_seata_client_whose_tcc_order_is_repeated(tmp_path: Path) -> None:
     async def body(served: Served) -> None:
         async with connected(served.ports["seata"], "stock") as client:
             answered, xid = await client.begin(), await client.begin()
-            for each in (answered, xid):
-                await client.join(each, "", "stock", wire.TCC)
+            for transaction_id in (answered, xid):
+                await client.join(transaction_id, "", "stock", wire.TCC)
             assert await client.commits(answered)
             assert await named(served) == {}
             client.handle = lambda _: None

@@ -73,15 +73,21 @@ class EurekaClient:
             await self.start(http)
 
     async def start(self, http: httpx.AsyncClient) -> None:
-        self.known = {name: each[1:] for name, each in (await self._fetch(http, "apps"))[1].items()}
+        self.known = {
+            name: fields[1:] for name, fields in (await self._fetch(http, "apps"))[1].items()
+        }
 
     async def _fetch(self, http: httpx.AsyncClient, path: str) -> tuple[str, dict[str, list[Any]]]:
         response = await http.get(f"/eureka/{path}", headers={"accept": "application/json"})
         listing = response.json()["applications"]
         return listing["apps__hashcode"], {
-            each["instanceId"]: [each["actionType"], each["status"], each["metadata"]]
+            instance["instanceId"]: [
+                instance["actionType"],
+                instance["status"],
+                instance["metadata"],
+            ]
             for app in listing["application"]
-            for each in app["instance"]
+            for instance in app["instance"]
         }
 
 
@@ -163,6 +169,6 @@ def test_a_client_learns_of_a_change_from_before_the_nodes_start(
 def test_eurekas_delta_is_short_only_for_a_client_that_has_kept_polling() -> None:
     """A newcomer at an old node, and a client after a long pause, may have missed anything."""
     pollers, polls = Pollers(), range(0, 2 * DELTA_WINDOW_MS, 30_000)
-    assert [pollers.may_have_missed("a", each) for each in polls] == [True] * 6 + [False] * 6
+    assert [pollers.may_have_missed("a", poll) for poll in polls] == [True] * 6 + [False] * 6
     assert pollers.may_have_missed("b", polls[-1])
     assert pollers.may_have_missed("a", polls[-1] + DELTA_WINDOW_MS)

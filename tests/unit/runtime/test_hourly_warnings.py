@@ -34,7 +34,7 @@ def test_alternating_faults_are_each_logged_once_an_hour(play: Callable[..., lis
 
     later = " (and 59 like it in the last hour)"
     first = ["the peer: no route", "the peer: no answer"]
-    assert play(story) == [*first, *(each + later for each in first)]
+    assert play(story) == [*first, *(line + later for line in first)]
 
 
 def test_a_fault_that_returns_is_logged_at_once(play: Callable[..., list[str]]) -> None:

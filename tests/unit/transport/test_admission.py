@@ -82,7 +82,7 @@ def test_a_connection_is_served_whole_or_costs_no_work(
                 clients[-1].setblocking(False)
                 if number % 10 == 0:
                     await asyncio.sleep(0)
-            responses = [await response(each) for each in clients]
+            responses = [await response(client) for client in clients]
         running.cancel()
         await asyncio.wait([running])
         turned_away = admission.report.recent()["the echo port", "cpu"].turned_away

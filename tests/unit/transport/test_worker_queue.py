@@ -40,7 +40,7 @@ def test_callers_are_served_round_robin() -> None:
             begin()
             await asyncio.sleep(0)
         assert order == ["many 0", "many 1", "one", "many 2"]
-        assert all(each.done() for each in asked)
+        assert all(future.done() for future in asked)
 
     asyncio.run(main())
 

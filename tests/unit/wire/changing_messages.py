@@ -114,7 +114,8 @@ def _by_new_rules() -> log_pb2.Record:
 
 
 RECORDS = {
-    f"record-registered-if-{name}": _registered_if(each) for name, each in CONDITIONS.items()
+    f"record-registered-if-{name}": _registered_if(condition)
+    for name, condition in CONDITIONS.items()
 } | {"record-registered-rules-1": _by_new_rules()}
 
 DECIDED = instance(

@@ -98,6 +98,6 @@ def work(transfer: Callable[[Any], str]) -> None:
         time.sleep(_PAUSE_S)
 
 
-for each in (saga, tcc, message):
-    threading.Thread(target=work, args=[each]).start()
+for transfer in (saga, tcc, message):
+    threading.Thread(target=work, args=[transfer]).start()
 threading.Event().wait()

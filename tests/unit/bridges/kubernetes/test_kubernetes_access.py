@@ -73,8 +73,8 @@ class _Handler(BaseHTTPRequestHandler):
         self.server.tokens.append(self.headers["authorization"])
         self.send_response(200)
         self.end_headers()
-        for each in self.server.script.pop(0) if self.server.script else ():
-            self.wfile.write(json.dumps(each, ensure_ascii=False).encode() + b"\n")
+        for event in self.server.script.pop(0) if self.server.script else ():
+            self.wfile.write(json.dumps(event, ensure_ascii=False).encode() + b"\n")
 
     def log_message(self, *_: object) -> None:
         """Keep the test's output clean."""

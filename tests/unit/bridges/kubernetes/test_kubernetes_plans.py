@@ -34,21 +34,28 @@ def imported(*slices: KubeObject, has_pod: bool = True) -> list[Instance]:
     service = {"metadata": metadata, "spec": {"ports": [{"port": 80}], "ipFamilies": ["IPv4"]}}
     pods = {"p": {"metadata": {"labels": {"version": "v1"}}}} if has_pod else {}
     found = Imports()
-    found.add_namespace("shop", {"orders": service}, {str(id(it)): it for it in slices}, pods)
-    return [each.instance for each in found.instances]
+    found.add_namespace(
+        "shop",
+        {"orders": service},
+        {str(id(endpoint_slice)): endpoint_slice for endpoint_slice in slices},
+        pods,
+    )
+    return [instance.instance for instance in found.instances]
 
 
 def test_an_instance_waits_for_its_pod_s_labels() -> None:
     """A slice that arrives before its pod gives no instance without a version."""
     assert imported(slice_of("192.0.2.1"), has_pod=False) == []
-    assert [each.version for each in imported(slice_of("192.0.2.1"))] == ["v1"]
+    assert [instance.version for instance in imported(slice_of("192.0.2.1"))] == ["v1"]
 
 
 def test_a_pod_is_one_instance() -> None:
     """A second address family, a slice without the port and an empty slice add nothing."""
     more = slice_of("2001:db8::1", "IPv6"), slice_of("192.0.2.2", port=None)
     empty = slice_of("") | {"ports": None, "endpoints": None}
-    assert [it.host for it in imported(slice_of("192.0.2.1"), *more, empty)] == ["192.0.2.1"]
+    assert [instance.host for instance in imported(slice_of("192.0.2.1"), *more, empty)] == [
+        "192.0.2.1"
+    ]
 
 
 def test_a_published_unready_pod_is_down() -> None:
@@ -59,7 +66,7 @@ def test_a_published_unready_pod_is_down() -> None:
 
 def imports_of(spec: KubeObject, chosen: str = "") -> Imports:
     metadata = {"labels": {"ss-govern/import": "true"}, "annotations": {"ss-govern/port": chosen}}
-    ports = [it | {"port": it["targetPort"]} for it in spec.get("ports", ())]
+    ports = [port | {"port": port["targetPort"]} for port in spec.get("ports", ())]
     slices = {"s": slice_of("192.0.2.1") | {"ports": ports}}
     found = Imports()
     services = {"orders": {"metadata": metadata, "spec": spec}}
@@ -86,7 +93,9 @@ def test_a_port_gives_its_protocol(port: dict[str, str], metadata: dict[str, str
 def test_a_port_is_chosen_by_name_number_or_target(chosen: str) -> None:
     """A port's own number wins over another port's target."""
     ports = [{"name": name, "port": n, "targetPort": n + 1} for name, n in (("a", 80), ("b", 81))]
-    assert [it.instance.port for it in imports_of({"ports": ports}, chosen).instances] == [82]
+    assert [
+        instance.instance.port for instance in imports_of({"ports": ports}, chosen).instances
+    ] == [82]
 
 
 def test_an_external_name_is_reported() -> None:
@@ -98,7 +107,7 @@ def test_an_external_name_is_reported() -> None:
 def test_the_import_keeps_marks_and_delays_no_removal() -> None:
     """A disabled copy is not rewritten, and many pods may go at once."""
     pods = [SideInstance("orders", Instance(f"p{n}", f"192.0.2.{n}", 80)) for n in range(9)]
-    copies = [copy_of(each, "k") for each in pods]
+    copies = [copy_of(instance, "k") for instance in pods]
     copies[0] = replace(copies[0], instance=replace(copies[0].instance, enabled=False))
     mirror = ImportMirror("k")
     assert mirror.plan(pods, copies, 0) == mirror.plan(None, copies, 1) == []
@@ -120,7 +129,9 @@ def export(found: Found, *instances: tuple[str, str], by: Exporter = EXPORTER) -
     """Plan, and apply the changes to `found`."""
     ours = [SideInstance(service, Instance(host, host, 8080)) for service, host in instances]
     plan = by.plan(ours, found)
-    for method, kind, name, body in (it for each in plan.changes.values() for it in each):
+    for method, kind, name, body in (
+        object_change for change in plan.changes.values() for object_change in change
+    ):
         if method == "DELETE":
             del found[kind][name]
         else:
@@ -172,14 +183,17 @@ def test_another_sync_s_objects_stay(found: Found) -> None:
 def test_an_invalid_address_is_left_out(found: Found, host: str) -> None:
     """The service's other instances are still exported."""
     assert "a" in export(found, ("a", "192.0.2.1"), ("a", host)).problems
-    assert [len(each["endpoints"]) for each in found[SLICES].values()] == [1]
+    assert [len(endpoint_slice["endpoints"]) for endpoint_slice in found[SLICES].values()] == [1]
 
 
 def test_a_large_service_gets_several_slices(found: Found) -> None:
     """No slice exceeds the API's limit, and a second round changes nothing."""
     many = [("a", f"2001:db8::{number:x}") for number in range(1, 1002)]
     export(found, *many)
-    assert [len(each["endpoints"]) for each in found[SLICES].values()] == [1000, 1]
+    assert [len(endpoint_slice["endpoints"]) for endpoint_slice in found[SLICES].values()] == [
+        1000,
+        1,
+    ]
     assert not any(export(found, *many).changes.values())
 
 

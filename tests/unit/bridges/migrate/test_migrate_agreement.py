@@ -20,8 +20,8 @@ from ssgovern.cli.doctor.bridges import BridgeReport
 from ssgovern.model import Instance
 from ssgovern.protocols.nacos.names import NacosNames
 
-A, B, C = (ItemState(each) for each in (b"a", b"b", b"c"))
-GREY, OTHER_GREY = (GreyRelease(each, ("127.0.0.2",)) for each in (b"x", b"y"))
+A, B, C = (ItemState(content) for content in (b"a", b"b", b"c"))
+GREY, OTHER_GREY = (GreyRelease(content, ("127.0.0.2",)) for content in (b"x", b"y"))
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_only_an_unchanged_side_is_overwritten(
 def test_many_deletions_at_once_are_suspect() -> None:
     """One is always copied."""
     cases = [(1, 1), (2, 4), (9, 1000), (2, 3), (10, 1000)]
-    assert [is_mass_deletion(*each) for each in cases] == [False] * 3 + [True] * 2
+    assert [is_mass_deletion(*case) for case in cases] == [False] * 3 + [True] * 2
 
 
 def test_names_that_clash_or_are_reserved_are_named() -> None:
@@ -73,7 +73,7 @@ def test_names_that_clash_or_are_reserved_are_named() -> None:
     ]
     found, left = our_keys([*others, usual], NacosNames("default"), are_items=True)
     assert list(found.values()) == [usual]
-    assert sorted(each.subject for each in left) == sorted(map(str, others))
+    assert sorted(leftover.subject for leftover in left) == sorted(map(str, others))
 
 
 def test_properties_without_a_counterpart_are_named() -> None:
@@ -81,7 +81,9 @@ def test_properties_without_a_counterpart_are_named() -> None:
     key, host = NacosKey("public", "G", "a"), NacosHost(Instance("h:1", "h", 1, 10_000.0), "h")
     service = NacosService(key, (host, host), ServiceDetail(selector="label", probes=("z",)))
     item = ItemState(b"a" * (1 << 20), extras={"use": "x"})
-    codes = [each.code for each in (*left_of_services([service]), *left_of_items({key: item}))]
+    codes = [
+        leftover.code for leftover in (*left_of_services([service]), *left_of_items({key: item}))
+    ]
     assert codes == ["selector", "probe", "weight", "same-address", "size", "attribute"]
 
 
@@ -98,8 +100,8 @@ def test_a_report_gives_findings(fields: dict[str, int], words: list[str]) -> No
     """A bridge that has died leaves a report that shows it."""
     report = replace(BridgeReport("nacos/n", 1, 99_000, 99_000), **fields)  # type: ignore[arg-type]
     findings = BridgeReport.from_instance(report.to_instance()).findings(100_000)
-    said = [f"{each.level}: {each.problem}" for each in findings]
-    assert [each[: len(start)] for each, start in zip(said, words, strict=True)] == words
+    said = [f"{finding.level}: {finding.problem}" for finding in findings]
+    assert [line[: len(start)] for line, start in zip(said, words, strict=True)] == words
 
 
 def test_a_long_first_copy_is_not_stale() -> None:

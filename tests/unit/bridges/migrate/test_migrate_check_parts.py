@@ -55,7 +55,7 @@ def test_only_successful_requests_of_programs_count(tmp_path: Path, content: byt
     log = AccessLog("/nacos")
     log.read(tmp_path / "log")
     found = list(log.observations())
-    assert [each.subject for each in found] == [
+    assert [observation.subject for observation in found] == [
         "GET /nacos/actuator/prometheus",
         "GET /nacos/v1/cs/configs?tag",
         "GET /nacos/v1/ns/health/server",
@@ -72,7 +72,9 @@ def test_a_wrong_or_truncated_file_is_an_error(tmp_path: Path, content: bytes) -
     (tmp_path / "log").write_bytes(content)
     with pytest.raises(InvalidArgumentError, match=r"no line of an access log|cut off"):
         AccessLog("/nacos").read(tmp_path / "log")
-    assert [each.level for each in AccessLog("/nacos").observations()] == ["unchecked"]
+    assert [observation.level for observation in AccessLog("/nacos").observations()] == [
+        "unchecked"
+    ]
 
 
 @pytest.mark.parametrize(("minute", "agents", "fresh"), [(52, "ab", 1), (59, "ab", 0), (62, "", 0)])

@@ -15,11 +15,11 @@ def originals(*ports: int) -> list[SideInstance]:
 
 
 def copies(*ports: int, origin: str = "old") -> list[SideInstance]:
-    return [copy_of(each, origin) for each in originals(*ports)]
+    return [copy_of(original, origin) for original in originals(*ports)]
 
 
 def removed(changes: Sequence[object]) -> list[int]:
-    return [each.copy.instance.port for each in changes if isinstance(each, RemoveCopy)]
+    return [change.copy.instance.port for change in changes if isinstance(change, RemoveCopy)]
 
 
 def test_an_outage_removes_nothing_and_its_end_leaves_time_to_register() -> None:

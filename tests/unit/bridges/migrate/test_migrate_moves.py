@@ -68,19 +68,19 @@ class World:
         """With any fault, Nacos accepts no client. If `down` or `slow`, it has no list either."""
         self.restart_bridge()
         self.run(10)
-        for each in self.missed.values():
-            each.clear()
+        for missed in self.missed.values():
+            missed.clear()
 
     def restart_bridge(self) -> None:
         self.planner = CyclePlanner(("nacos/n", "ss-govern"), HOLD_S, KEEP_S)
 
     def switch(self) -> None:
-        for each in self.clients:
-            each.next_s = self.now_s + each.delay_s
-            if each.lifespan is CONNECTION and self.is_at_nacos:
-                self.nacos.pop((each.port, "grpc"), None)
-            elif each.lifespan is CONNECTION:
-                self.ours[each.port, "own"].ends_s = self.now_s + 5
+        for client in self.clients:
+            client.next_s = self.now_s + client.delay_s
+            if client.lifespan is CONNECTION and self.is_at_nacos:
+                self.nacos.pop((client.port, "grpc"), None)
+            elif client.lifespan is CONNECTION:
+                self.ours[client.port, "own"].ends_s = self.now_s + 5
         self.is_at_nacos = not self.is_at_nacos
 
     def stop(self, client: Client) -> None:
@@ -92,18 +92,20 @@ class World:
 
     def serving(self, side: str) -> list[int]:
         entries = self.nacos if side == "nacos" else self.ours
-        return sorted(it.instance.port for it in self._listed(entries) if it.instance.available)
+        return sorted(
+            placed.instance.port for placed in self._listed(entries) if placed.instance.available
+        )
 
     def originals(self, side: str) -> list[int]:
         entries = self.nacos if side == "nacos" else self.ours
-        return sorted(it.instance.port for it in self._listed(entries) if not it.origin)
+        return sorted(placed.instance.port for placed in self._listed(entries) if not placed.origin)
 
     def run(self, seconds: float) -> None:
         for _ in range(round(seconds / TICK_S)):
             self.now_s += TICK_S
-            for each in self.clients:
-                if self.now_s >= each.next_s and not (self.is_at_nacos and self.nacos_fault):
-                    self._report(each)
+            for client in self.clients:
+                if self.now_s >= client.next_s and not (self.is_at_nacos and self.nacos_fault):
+                    self._report(client)
             for entries in (self.nacos, self.ours):
                 for key, entry in list(entries.items()):
                     if self.now_s >= min(entry.ends_s, entry.beat_s + 30):
@@ -111,7 +113,7 @@ class World:
             if self.now_s % 1 == 0:
                 self._step()
             for side, missed in self.missed.items():
-                missed |= {each.port for each in self.clients} - {*self.serving(side)}
+                missed |= {client.port for client in self.clients} - {*self.serving(side)}
 
     def _report(self, client: Client) -> None:
         beats, listed = client.lifespan is HEARTBEATS, client.listed(in_nacos=self.is_at_nacos)
@@ -125,21 +127,23 @@ class World:
 
     def _listed(self, entries: dict[tuple[int, str], Entry]) -> list[PlacedInstance]:
         return [
-            replace(it.listed, instance=replace(it.listed.instance, healthy=False))
-            if self.now_s >= it.beat_s + 15
-            else it.listed
-            for it in entries.values()
+            replace(entry.listed, instance=replace(entry.listed.instance, healthy=False))
+            if self.now_s >= entry.beat_s + 15
+            else entry.listed
+            for entry in entries.values()
         ]
 
     def _step(self) -> None:
         stale = {port for port, until_s in self.stale_until_s.items() if self.now_s < until_s}
-        self._catalogue = [it for it in self._catalogue if it.instance.port in stale]
-        self._catalogue += [it for it in self._listed(self.nacos) if it.instance.port not in stale]
+        self._catalogue = [placed for placed in self._catalogue if placed.instance.port in stale]
+        self._catalogue += [
+            placed for placed in self._listed(self.nacos) if placed.instance.port not in stale
+        ]
         planner, now_s, ours = self.planner, self.now_s, self._listed(self.ours)
         theirs = None if self.nacos_fault in ("down", "slow") else self._catalogue
         planner.inward.on_listed(ours, now_s)
         planner.outward.on_listed(self._catalogue, now_s)
-        lost = {it.listed.connection for it in self.ours.values() if it.ends_s < math.inf}
+        lost = {entry.listed.connection for entry in self.ours.values() if entry.ends_s < math.inf}
         lost = lost if self.is_at_nacos else set()
         lists = CycleLists(theirs, ours, lost, {}, is_nacos_awaited=self.nacos_fault == "slow")
         inward, outward = planner.decide(lists, now_s)
@@ -167,20 +171,20 @@ class World:
 
 def mixed_fleet() -> World:
     """Java's clients 2 and 1.4 at all their phases, and one slow client of Python's."""
-    java = [(CONNECTION, each / 4) for each in range(1, 13)]
-    return World(*java, *[(HEARTBEATS, float(each)) for each in range(1, 6)], (CONNECTION, 30.0))
+    java = [(CONNECTION, index / 4) for index in range(1, 13)]
+    return World(*java, *[(HEARTBEATS, float(index)) for index in range(1, 6)], (CONNECTION, 30.0))
 
 
 @pytest.mark.parametrize("pause_s", [35, 50, 90])
 def test_no_instance_leaves_our_lists_in_any_switch(pause_s: float) -> None:
     """Nacos loses only instances whose connection is cut, and each side ends with one of each."""
     world = mixed_fleet()
-    ports = [each.port for each in world.clients]
+    ports = [client.port for client in world.clients]
     for _ in range(4):
         world.missed["nacos"].clear()
         world.switch()
         world.run(pause_s)
-        cut = {each.port for each in world.clients if each.lifespan is CONNECTION}
+        cut = {client.port for client in world.clients if client.lifespan is CONNECTION}
         assert world.missed["nacos"] <= (set() if world.is_at_nacos else cut)
         assert not world.missed["ours"]
         assert not world.planner.undone
@@ -193,7 +197,7 @@ def test_no_instance_leaves_our_lists_in_any_switch(pause_s: float) -> None:
 def test_the_way_back_to_a_nacos_whose_lists_lag() -> None:
     """Regression: a busy Nacos listed clients and the bridge's writes up to 90 s late."""
     world = World(*[(CONNECTION, 1.0)] * 90, (HEARTBEATS, 1.0))
-    ports = [each.port for each in world.clients]
+    ports = [client.port for client in world.clients]
     world.switch()
     world.run(90)
     world.missed["nacos"].clear()
@@ -210,7 +214,7 @@ def test_the_way_back_to_a_nacos_whose_lists_lag() -> None:
 
 def test_copies_stay_while_clients_keep_arriving() -> None:
     """Regression: overloaded nodes admitted the last clients only after the hold had ended."""
-    world = World(*[(CONNECTION, 1.0 + 20 * each) for each in range(7)])
+    world = World(*[(CONNECTION, 1.0 + 20 * index) for index in range(7)])
     world.switch()
     world.run(130)
     assert not world.missed["ours"]
@@ -218,7 +222,7 @@ def test_copies_stay_while_clients_keep_arriving() -> None:
 
 def test_clients_with_heartbeats_alone_stay_in_nacos_when_they_go_back() -> None:
     """They never register there again, so their copies must become their own registrations."""
-    world = World(*[(HEARTBEATS, float(each)) for each in range(1, 6)])
+    world = World(*[(HEARTBEATS, float(index)) for index in range(1, 6)])
     for _ in range(2):
         world.switch()
         world.run(60)
@@ -251,7 +255,7 @@ def test_a_crash_in_a_switch_leaves_nothing_behind(switches: int, number: int) -
         world.run(60)
     world.switch()
     client = world.clients.pop(number)
-    world.run(max(each.delay_s for each in world.clients) + HOLD_S + 10)
+    world.run(max(member.delay_s for member in world.clients) + HOLD_S + 10)
     assert client.port not in [port for port, _ in (*world.nacos, *world.ours)]
 
 
@@ -272,11 +276,11 @@ def test_clients_that_stay_while_others_go_back_get_their_copies_again() -> None
     world = mixed_fleet()
     world.switch()
     world.run(60)
-    for each in world.clients[:3]:
-        world.nacos[each.port, "grpc"] = Entry(each.listed(in_nacos=True))
-        world.ours[each.port, "own"].ends_s = world.now_s + 5
+    for client in world.clients[:3]:
+        world.nacos[client.port, "grpc"] = Entry(client.listed(in_nacos=True))
+        world.ours[client.port, "own"].ends_s = world.now_s + 5
     world.run(2 * HOLD_S + 5)
-    ports = [each.port for each in world.clients]
+    ports = [client.port for client in world.clients]
     assert (world.originals("nacos"), world.originals("ours")) == (ports[:3], ports[3:])
     assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
     assert not world.missed["ours"]
@@ -333,7 +337,7 @@ def failing_way_back(fault: str, *, after_s: float = 0) -> World:
     world.switch()
     world.run(after_s)
     world.nacos_fault = fault
-    world.nacos = {key: it for key, it in world.nacos.items() if key[1] != "grpc"}
+    world.nacos = {key: entry for key, entry in world.nacos.items() if key[1] != "grpc"}
     return world
 
 
@@ -342,7 +346,7 @@ def failing_way_back(fault: str, *, after_s: float = 0) -> World:
 def test_a_failing_way_back_never_empties_our_side(fault: str, after_s: float) -> None:
     """Regression: both sides lost almost all instances. Switching forward recovers everything."""
     world = failing_way_back(fault, after_s=after_s)
-    ports, switches = [each.port for each in world.clients], world.planner.switches
+    ports, switches = [client.port for client in world.clients], world.planner.switches
     world.run(250)
     assert (len(switches.stranded), switches.remaining_s > 0) == (len(ports), True)
     world.switch()
@@ -371,7 +375,7 @@ def test_killed_clients_are_not_kept_beside_their_successors() -> None:
     way_back = WayBack(KEEP_S)
     clients = [Client(port, CONNECTION, 0).listed(in_nacos=False) for port in range(20)]
     way_back.expect(clients, 0)
-    successors = [each.key._replace(port=each.key.port + 100) for each in clients]
+    successors = [placed.key._replace(port=placed.key.port + 100) for placed in clients]
 
     def kept(here: list[ServiceAddress], now_s: float) -> int:
         return len(way_back.find_stranded(here.__contains__, lambda _: False, now_s, here))
@@ -384,8 +388,8 @@ def test_many_stops_at_our_side_are_no_failing_way_back() -> None:
     world = mixed_fleet()
     world.switch()
     world.run(60)
-    for each in list(world.clients):
-        world.stop(each)
+    for client in list(world.clients):
+        world.stop(client)
     world.run(2)
     assert world.serving("ours") == []
 
@@ -396,7 +400,9 @@ def test_a_gradual_way_back_does_not_count_as_failing() -> None:
     clients = [Client(port, CONNECTION, 0).listed(in_nacos=False) for port in range(100)]
     for now_s in range(20, 100):
         way_back.expect(clients, now_s)
-        here, there = ({it.key for it in e} for e in (clients[now_s:], clients[: now_s - 20]))
+        here, there = (
+            {placed.key for placed in e} for e in (clients[now_s:], clients[: now_s - 20])
+        )
         assert len(way_back.find_stranded(here.__contains__, there.__contains__, now_s)) == 20
         assert not way_back.remaining_s
 
@@ -406,8 +412,8 @@ def test_a_copy_that_a_recovering_nacos_loses_is_no_undone_change(fault: str, un
     """Regression: after an overload, `doctor` blamed colleagues for dozens of lost copies."""
     world = mixed_fleet()
     world.switch()
-    for each in ("", fault, ""):
-        world.nacos_fault = each
+    for state in ("", fault, ""):
+        world.nacos_fault = state
         world.run(50)
     del world.nacos[8000, "http"]
     world.run(2)

@@ -73,14 +73,17 @@ PARSERS: dict[str, tuple[Callable[[Any], Any], st.SearchStrategy[Any]]] = {
             ),
         ),
     ),
-    "consul": (lambda it: consul.read_consul("s", it, "n"), several(CONSUL_ENTRY)),
-    "keys": (lambda it: consul.read_consul_keys(it, "g"), several(shaped("Key Value Flags"))),
+    "consul": (lambda answer: consul.read_consul("s", answer, "n"), several(CONSUL_ENTRY)),
+    "keys": (
+        lambda answer: consul.read_consul_keys(answer, "g"),
+        several(shaped("Key Value Flags")),
+    ),
     "nacos": (
-        lambda it: nacos.read_nacos("s", it),
+        lambda answer: nacos.read_nacos("s", answer),
         shaped("", hosts=several(shaped("ip port weight healthy clusterName metadata"))),
     ),
     "items": (
-        lambda it: nacos.read_nacos_items(it, None),
+        lambda answer: nacos.read_nacos_items(answer, None),
         several(shaped("dataId group content type")),
     ),
 }
@@ -93,9 +96,9 @@ def test_any_json_is_read_or_rejected(name: str, drawn: st.DataObject) -> None:
     """No answer crashes a parser, and every instance that was read can be copied."""
     parse, documents = PARSERS[name]
     with suppress(OldRegistryError):
-        for each in parse(drawn.draw(documents)):
-            if isinstance(each, SideInstance):
-                assert copy_of(each, "old").origin == "old"
+        for instance in parse(drawn.draw(documents)):
+            if isinstance(instance, SideInstance):
+                assert copy_of(instance, "old").origin == "old"
 
 
 @pytest.mark.parametrize("name", PARSERS)
@@ -166,7 +169,7 @@ def test_consul_keys_get_the_names_of_our_consul_port() -> None:
 def test_patterns_ignore_case_and_skipping_wins() -> None:
     """`--service` and `--skip` take shell patterns."""
     wanted = NameFilter(("SHOP-*",), ("*-test",))
-    assert [wanted(each) for each in ("shop-a", "shop-test", "bank")] == [True, False, False]
+    assert [wanted(name) for name in ("shop-a", "shop-test", "bank")] == [True, False, False]
 
 
 def response_in(received: bytes) -> tuple[int, bytes]:
@@ -302,7 +305,9 @@ def test_an_error_keeps_nacoss_reason(status: int, body: object, said: str) -> N
 
 def test_a_write_to_nacos_3_goes_to_the_responsible_server() -> None:
     """Regression: other servers keep it to themselves. One that is not named is reached by v1."""
-    members = [{"address": it, "state": "DOWN" if it == "0" else "UP"} for it in "cb0a"]
+    members = [
+        {"address": address, "state": "DOWN" if address == "0" else "UP"} for address in "cb0a"
+    ]
     writes = []
 
     def answer(name: str, request: str) -> tuple[int, object]:
@@ -347,11 +352,13 @@ def test_credentials_are_sent_and_never_printed(kind: str, tmp_path: Path) -> No
             migrate(f"from-{kind}", address, "--credentials-file", str(tmp_path / "file")),
             migrate(f"from-{kind}", address, "--json", SS_GOVERN_MIGRATE_CREDENTIALS=f"u:{SECRET}"),
         ]
-    assert [any(each in request for each in spellings) for request in requests] == [True] * 3
+    assert [any(spelling in request for spelling in spellings) for request in requests] == [
+        True
+    ] * 3
     for code, output in results:
         assert code == 1
         assert "--credentials-file" in output
-        assert not any(each in output for each in spellings)
+        assert not any(spelling in output for spelling in spellings)
 
 
 @pytest.mark.parametrize(
@@ -369,7 +376,7 @@ def test_credentials_are_sent_and_never_printed(kind: str, tmp_path: Path) -> No
 )
 def test_mistakes_end_in_advice(arguments: tuple[str, ...], code: int, message: str) -> None:
     """Each mistake has its exit code and a next step."""
-    exit_code, output = migrate(*(each.format(port=free_port()) for each in arguments))
+    exit_code, output = migrate(*(argument.format(port=free_port()) for argument in arguments))
     assert exit_code == code
     assert message in output
     assert SECRET not in output

@@ -45,13 +45,13 @@ def _planned(theirs: NacosAccounts, state: AccessState = OURS) -> ImportPlan:
 def _applied(plan: ImportPlan, state: AccessState = OURS) -> AccessState:
     """Pass a plan through the controller, which raises if it is invalid."""
     users = [SetUser(e.name, e.step == "add", e.password_hash, e.roles) for e in plan.users]
-    for command in (*(SetRole(each.role) for each in plan.roles), *users):
+    for command in (*(SetRole(role.role) for role in plan.roles), *users):
         state = state.changed(decide_access(state, command, 0, BUILT_IN).change or AccessChange())
     return state
 
 
 def _refused(plan: ImportPlan) -> list[str]:
-    return [each.subject for each in plan.remarks if each.is_refusal]
+    return [remark.subject for remark in plan.remarks if remark.is_refusal]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "gbk"])
@@ -88,7 +88,7 @@ def test_a_deleted_users_role_does_not_make_a_dump_cut_off(tmp_path: Path) -> No
         f"INSERT INTO `users` VALUES ('nacos', '{hashed('x')}', 1);\n"
     )
     whole = _read(tmp_path, f"{script}SET FOREIGN_KEY_CHECKS = 1;\n".encode())
-    assert "user zoe" in [each.subject for each in plan_import(whole, None, "default").remarks]
+    assert "user zoe" in [remark.subject for remark in plan_import(whole, None, "default").remarks]
     with pytest.raises(InvalidArgumentError, match="cut off"):
         _read(tmp_path, script.encode())
 
@@ -125,7 +125,7 @@ def test_a_repeated_import_changes_only_what_changed_in_nacos() -> None:
     state = _applied(_planned(accounts()))
     for ours in (change_to_wire(state.whole()), state_to_show(state)):
         again = plan_import(accounts(), ours)
-        assert {each.step for each in (*again.users, *again.roles)} == {"keep"}
+        assert {planned.step for planned in (*again.users, *again.roles)} == {"keep"}
     shop = replace(state.users["shop"], password_hash="nacos:$argon2id$new", roles=("reader",))
     state = state.changed(AccessChange(users=(shop,)))
     plan = _planned(
@@ -134,7 +134,7 @@ def test_a_repeated_import_changes_only_what_changed_in_nacos() -> None:
     after = _applied(plan, state)
     assert after.users["shop"] == replace(shop, roles=("reader", "from-nacos.readers"))
     assert after.users["nacos"] == state.users["nacos"]
-    assert [each.subject for each in plan.remarks] == ["user shop", "user nacos"]
+    assert [remark.subject for remark in plan.remarks] == ["user shop", "user nacos"]
 
 
 def test_an_import_names_what_it_leaves_out_and_never_touches_our_users() -> None:

@@ -34,7 +34,7 @@ def failover(min_local: int = 1, always: str = "") -> Failover:
 
 
 def switches(core: Failover, listed: list[SideInstance], now_s: float = 0) -> list[str]:
-    return [f"{'+' if it.enabled else '-'}{it.site}" for it in core.plan(listed, now_s)]
+    return [f"{'+' if switch.enabled else '-'}{switch.site}" for switch in core.plan(listed, now_s)]
 
 
 def planned(there: list[SideInstance], here: list[SideInstance]) -> list[CopyChange]:
@@ -126,7 +126,7 @@ def test_one_working_link_keeps_a_site_current() -> None:
     hanging = replace(working, in_step_ms=now_ms - 70_000)
     dead = replace(hanging, reported_ms=now_ms - 70_000)
     new = LinkReport("b", started_ms=now_ms, reported_ms=now_ms)
-    states = [each.state(now_ms) for each in (working, hanging, dead, new)]
+    states = [report.state(now_ms) for report in (working, hanging, dead, new)]
     assert states == ["current", "stale", "silent", "starting"]
     assert LinkedSite("east", [dead, working]).age_ms(now_ms) == 2_000
     assert LinkedSite("east", [dead, new]).age_ms(now_ms) == 70_000
@@ -148,7 +148,7 @@ def test_names_and_patterns_cover_groups() -> None:
         assert copies.unqualified(copies.qualified(*key)) == key
     wanted = NameFilter(("pay", "shop/*"), ("secret", "test/*"))
     names = [("bank", "pay"), ("shop", "cart"), ("shop", "secret"), ("test", "pay")]
-    assert [selects(wanted, *each) for each in names] == [True, True, False, False]
+    assert [selects(wanted, *name) for name in names] == [True, True, False, False]
 
 
 def test_mappings_merge_and_then_rest() -> None:

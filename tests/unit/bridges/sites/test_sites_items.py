@@ -50,7 +50,7 @@ class ItemLink:
     def read(self) -> list[str]:
         """Run enough steps for one review; return the names of the items to copy."""
         steps = [asyncio.run(self._items.read_items(self._wanted)) for _ in range(10)]
-        return sorted(each.name for each in steps[-1])
+        return sorted(item.name for item in steps[-1])
 
 
 def test_rollouts_and_locks_stay_in_their_site() -> None:

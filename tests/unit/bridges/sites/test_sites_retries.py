@@ -63,8 +63,8 @@ class SlowRegistry:
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         if self.meanwhile:
             await asyncio.sleep(0)
-        for each in self.meanwhile:
-            each.listed = []
+        for registry in self.meanwhile:
+            registry.listed = []
         return self.listed
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:

@@ -82,11 +82,11 @@ def test_an_http_check_follows_the_application(tmp_path: Path) -> None:
         async with application() as app:
             check = HealthCheck.http("/health?x=1", interval=1, headers={"X-Key": "SECRET"})
             mine = await registry.register("orders", port=app.port, checks=[check])
-            await until(registry, lambda each: each.available)
+            await until(registry, lambda instance: instance.available)
             assert app.requests[0].startswith(b"GET /health?x=1 HTTP/1.1\r\n")
             await mine.update(weight=5)
             app.status = 503
-            found = await until(registry, lambda each: not each.healthy)
+            found = await until(registry, lambda instance: not instance.healthy)
         assert b"X-Key: SECRET\r\n" in app.requests[-1]
         assert (found.checks[0].output, found.checks[0].headers) == ("HTTP 503", {})
         shown = (await http.get(f"{INSTANCES}/{found.id}")).json()["instance"]
@@ -95,7 +95,7 @@ def test_an_http_check_follows_the_application(tmp_path: Path) -> None:
         assert "check http is critical" in page
         assert 'ssgovern_checks{state="critical"} 1.0' in (await http.get("/metrics")).text
         events = (await registry.events("orders")).events
-        assert [each.kind.value for each in events].count("unhealthy") == 1
+        assert [event.kind.value for event in events].count("unhealthy") == 1
 
     with_http(tmp_path, body, {})
 
@@ -124,9 +124,9 @@ def test_another_host_is_probed_only_if_it_is_allowed(tmp_path: Path) -> None:
                 await registry.register(
                     "orders", port=allowed.port, host="app.test", checks=[check]
                 )
-                await until(registry, lambda each: each.healthy)
+                await until(registry, lambda instance: instance.healthy)
                 names["app.test"] = ["127.0.0.2"]
-                found = await until(registry, lambda each: not each.healthy)
+                found = await until(registry, lambda instance: not instance.healthy)
             assert found.checks[0].output.startswith("not probed")
             assert other.requests == []
 
@@ -151,7 +151,7 @@ def test_checks_over_http_keep_their_headers_from_readers_and_the_audit(tmp_path
             audit = await http.get("/api/v1/audit")
             assert "checks" in audit.text
             assert "SECRET" not in audit.text + reported.text
-            await until(served.registry, lambda each: each.checks[1].output == "HTTP 200")
+            await until(served.registry, lambda instance: instance.checks[1].output == "HTTP 200")
 
     with_http(tmp_path, body, GUARDED)
 
@@ -164,7 +164,7 @@ def test_reporting_needs_the_right_to_register(tmp_path: Path) -> None:
         await registry.register("orders", port=1, instance_id="a", checks=[HealthCheck.ttl(60)])
         access = AccessAdministration(registry)
         await access.set_role("blind", [("default", "*", ["register"])])
-        reader, blind = [await access.create_token(roles=[each]) for each in ("reader", "blind")]
+        reader, blind = [await access.create_token(roles=[role]) for role in ("reader", "blind")]
         async with ssgovern.connect(address, token=reader.token) as client:
             with pytest.raises(ssgovern.PermissionDeniedError):
                 await client.report_check("orders", "a")

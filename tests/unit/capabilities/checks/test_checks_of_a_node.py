@@ -81,7 +81,7 @@ def test_repeated_reports_do_not_fill_the_log() -> None:
 
         assert await entries_of(["same"] * 20) == 1
         assert (
-            await entries_of([str(each) for each in range(50)]) == check_limits.CHECK_OUTPUT_BURST
+            await entries_of([str(index) for index in range(50)]) == check_limits.CHECK_OUTPUT_BURST
         )
         found = await registrar.report_check(ORDERS, "a", "ttl", CHECK_STATE_CRITICAL, "é" * 9_000)
         assert found.checks[0].output == "é" * (limits.CHECK_OUTPUT_BYTES_MAX // 2)

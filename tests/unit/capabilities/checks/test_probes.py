@@ -87,7 +87,7 @@ def answering(response: bytes) -> Handler:
         (b"SSH-2.0-PRIVATE\r\n", CheckState.CRITICAL, "the response is not HTTP"),
         (b"x" * 20_000, CheckState.CRITICAL, "the response is not HTTP"),
     ],
-    ids=lambda each: repr(each)[:16],
+    ids=lambda value: repr(value)[:16],
 )
 def test_only_the_status_of_a_response_counts(
     response: bytes, state: CheckState, output: str
@@ -215,7 +215,7 @@ def test_slow_lookups_of_other_names_fail_no_check(monkeypatch: pytest.MonkeyPat
         lookups, check = NameLookups(), check_to_wire(HealthCheck.tcp("slow:1", timeout=1.5))
         try:
             probes = (probe(check, TargetPolicy(), lookups.resolve) for _ in range(100))
-            return [each and each.output for each in await asyncio.gather(*probes)]
+            return [result and result.output for result in await asyncio.gather(*probes)]
         finally:
             released.set()
             lookups.close()

@@ -66,7 +66,9 @@ def test_an_asynchronous_listener_gets_the_changes_in_order(way: str) -> None:
         live = await follow(way, program)
         steps: list[object] = []
         failures: list[dict[str, Any]] = []
-        asyncio.get_running_loop().set_exception_handler(lambda _, each: failures.append(each))
+        asyncio.get_running_loop().set_exception_handler(
+            lambda _, failure: failures.append(failure)
+        )
         gate = asyncio.Event()
 
         async def listener(*change: Any) -> None:

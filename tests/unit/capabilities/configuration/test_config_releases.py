@@ -39,9 +39,9 @@ def test_programs_see_all_of_a_release_or_none() -> None:
         ):
             configuration = registry.configuration
             released = await configuration.release("first", numbered(1), comment="begin")
-            assert [(each.item, each.version, each.before) for each in released.members] == [
-                (name, 1, 0) for name in NAMES
-            ]
+            assert [
+                (member.item, member.version, member.before) for member in released.members
+            ] == [(name, 1, 0) for name in NAMES]
             layers = await other.config_layers(NAMES)
             prefix = await other.config_prefix("shop/")
             seen: list[dict[str, int]] = []
@@ -62,7 +62,7 @@ def test_programs_see_all_of_a_release_or_none() -> None:
 
 
 def merged(values: Any) -> dict[str, int]:
-    return {name: number for each in values.values() for name, number in each.items()}
+    return {name: number for value in values.values() for name, number in value.items()}
 
 
 def test_one_condition_that_does_not_hold_refuses_all() -> None:
@@ -78,7 +78,7 @@ def test_one_condition_that_does_not_hold_refuses_all() -> None:
             conditions = {NAMES[0]: 1, NAMES[1]: 7}
             with pytest.raises(RevisionConflictError, match="version 7 was expected"):
                 await configuration.release("one", numbered(1), if_versions=conditions)
-            assert [each.name for each in await configuration.items()] == [NAMES[0]]
+            assert [item.name for item in await configuration.items()] == [NAMES[0]]
             began = asyncio.get_running_loop().time()
             assert (await configuration.publish(NAMES[0], "[]")).version == 2
             conditions = {NAMES[0]: 2, NAMES[1]: 0}
@@ -100,10 +100,10 @@ def test_a_release_is_rolled_back_as_one() -> None:
             await configuration.publish(NAMES[0], "[0]")
             await configuration.publish(NAMES[1], "[1]")
             await configuration.release("one", {NAMES[0]: None, NAMES[1]: "[2]", NAMES[2]: "[3]"})
-            assert [each.name for each in await configuration.items()] == [*NAMES[1:]]
+            assert [item.name for item in await configuration.items()] == [*NAMES[1:]]
             back = await configuration.roll_back("one")
             assert back.name == "one-rolled-back"
-            assert [each.name for each in await configuration.items()] == [*NAMES[:2]]
+            assert [item.name for item in await configuration.items()] == [*NAMES[:2]]
             assert (await configuration.get(NAMES[0])).text == "[0]"
             assert (await configuration.get(NAMES[1])).text == "[1]"
             with pytest.raises(RevisionConflictError):
@@ -205,7 +205,7 @@ def test_a_release_outlasts_a_shard_that_is_away_for_less_than_its_timeout() -> 
             client = registry.capability("config")
             await Delayed(client, client.key("one"), wanted, "").publish(60.0)
             items = [await registry.configuration.get(name) for name in NAMES]
-            assert {(each.version, each.text) for each in items} == {(1, "[9]")}
+            assert {(version.version, version.text) for version in items} == {(1, "[9]")}
 
     run_world(0, life)
 

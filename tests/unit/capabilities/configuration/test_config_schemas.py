@@ -235,11 +235,11 @@ def test_an_item_fits_its_schema_however_they_are_published_together() -> None:
                 configuration = registry.configuration
                 published = []
                 for name in ("a.json", SCHEMA):
-                    for each in await configuration.history(name):
-                        text = (await configuration.get(name, each.version)).text
-                        published.append((each.revision, name, json.loads(text)))
+                    for version in await configuration.history(name):
+                        text = (await configuration.get(name, version.version)).text
+                        published.append((version.revision, name, json.loads(text)))
         present: dict[str, Any] = {}
-        for _, name, said in sorted(published, key=lambda each: each[0]):
+        for _, name, said in sorted(published, key=lambda entry: entry[0]):
             present[name] = said
             if len(present) == 2:
                 assert present["a.json"] <= present[SCHEMA]["maximum"]

@@ -52,13 +52,13 @@ def test_items_are_found_by_what_is_in_them(monkeypatch: pytest.MonkeyPatch) -> 
             found = await configuration.items("a-", search="Number 7")
             assert found == []
             found = await configuration.items(search="NUMBER 17")
-            assert [(each.name, each.line, each.found) for each in found] == [
+            assert [(item.name, item.line, item.found) for item in found] == [
                 ("a-17.txt", 2, "number 17")
             ]
             assert (found[0].version.version, found[0].trial) == (1, 2)
             assert found[0].version.content is None
             assert len(await configuration.items("a-1", search="text")) == 10
-            assert [each.name for each in await configuration.items() if each.trial] == ["a-17.txt"]
+            assert [item.name for item in await configuration.items() if item.trial] == ["a-17.txt"]
             with pytest.raises(LimitExceededError, match="at most 200 characters"):
                 await configuration.items(search="x" * 201)
 

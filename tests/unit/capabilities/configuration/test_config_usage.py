@@ -69,7 +69,7 @@ def test_followers_of_a_trial_report_different_versions() -> None:
         assert await admin.configuration.wait_applied(ITEM)
 
         found = (await admin.configuration.followers(ITEM)).subscribers
-        assert {each.session_id: each.version for each in found} == {
+        assert {subscriber.session_id: subscriber.version for subscriber in found} == {
             admin.session_id: 1,
             program.session_id: 2,
         }

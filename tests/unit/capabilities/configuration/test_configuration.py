@@ -71,8 +71,8 @@ class Log:
 
     @property
     def contents(self) -> list[tuple[int, str]]:
-        versions = (pb.ConfigVersion.FromString(each) for each in self.item.versions)
-        return [(each.version, each.content.decode()) for each in versions]
+        versions = (pb.ConfigVersion.FromString(version) for version in self.item.versions)
+        return [(version.version, version.content.decode()) for version in versions]
 
 
 def number(outcome: Outcome) -> int:
@@ -149,8 +149,8 @@ TEN = pb.ConfigAudience(percent=10)
 
 def told(log: Log) -> dict[str, str]:
     return {
-        name: pb.ConfigVersion.FromString(each.encoded).content.decode()
-        for name, each in log.item.documents.items()
+        name: pb.ConfigVersion.FromString(version.encoded).content.decode()
+        for name, version in log.item.documents.items()
     }
 
 

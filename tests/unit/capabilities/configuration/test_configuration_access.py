@@ -108,7 +108,7 @@ def test_a_role_for_some_items_sees_no_others() -> None:
                 for name in ("cart.txt", "shop-a.txt", "shop-b.txt"):
                     await owner.configuration.publish(name, "1")
                 found = await registry.configuration.items()
-                assert [each.name for each in found] == ["shop-a.txt", "shop-b.txt"]
+                assert [item.name for item in found] == ["shop-a.txt", "shop-b.txt"]
                 with pytest.raises(PermissionDeniedError):
                     await registry.config("cart.txt", str)
                 config = await registry.config("shop-a.txt", str)
@@ -140,8 +140,11 @@ def test_the_audit_says_what_changed() -> None:
                 await configuration.delete("a.txt")
             page = stage.node.audit.page(native_pb2.AuditRequest(limit=5))
             told = [
-                (each.action, *((one.name, one.before, one.after) for one in each.changes))
-                for each in reversed(page.entries)
+                (
+                    entry.action,
+                    *((field.name, field.before, field.after) for field in entry.changes),
+                )
+                for entry in reversed(page.entries)
             ]
             assert told == [
                 ("publish_config", ("version", "", "1"), ("line 1", "", "1")),

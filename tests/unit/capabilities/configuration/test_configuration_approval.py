@@ -81,12 +81,12 @@ def test_a_proposal_is_published_by_somebody_else() -> None:
                 with pytest.raises(NotFoundError, match="it was decided"):
                     await his.configuration.refuse("a.txt", number)
             page = stage.node.audit.page(native_pb2.AuditRequest(limit=20))
-            told = [each for each in reversed(page.entries) if each.outcome == "ok"][-2:]
-            assert [(each.action, each.who.partition(" of ")[2]) for each in told] == [
+            told = [entry for entry in reversed(page.entries) if entry.outcome == "ok"][-2:]
+            assert [(entry.action, entry.who.partition(" of ")[2]) for entry in told] == [
                 ("propose_config", "ann"),
                 ("approve_config", "bob"),
             ]
-            assert [(one.name, one.after) for one in told[1].changes][-1] == ("line 1", "1")
+            assert [(field.name, field.after) for field in told[1].changes][-1] == ("line 1", "1")
 
     run_world(0, life)
 
@@ -132,7 +132,7 @@ def test_approval_applies_only_to_the_reviewed_proposal() -> None:
             raw, _ = await set_up(stage)
             ann, bob = await protect(raw)
             async with connect(runtime, stage, ann) as hers, connect(runtime, stage, bob) as his:
-                older, first = [await hers.configuration.publish("a.txt", each) for each in "01"]
+                older, first = [await hers.configuration.publish("a.txt", text) for text in "01"]
                 with pytest.raises(NotFoundError, match="it was decided"):
                     await his.configuration.approve("a.txt", older.proposal)
                 second = await his.configuration.publish("a.txt", "2")

@@ -28,7 +28,7 @@ def connect(runtime: SimRuntime, stage: Stage, token: str = "") -> ssgovern.Regi
 
 
 async def numbers(store: ssgovern.Configuration) -> list[int]:
-    return [each.version for each in await store.history("db")]
+    return [version.version for version in await store.history("db")]
 
 
 def test_purged_versions_stay_gone() -> None:
@@ -112,13 +112,15 @@ def test_purging_needs_an_admin_and_is_audited() -> None:
                 with pytest.raises(PermissionDeniedError, match="'admin'"):
                     await publisher.configuration.purge("db")
                 assert await store.purge("db") == 1
-                assert [each.number for each in await store.proposals()] == [pending.proposal]
+                assert [proposal.number for proposal in await store.proposals()] == [
+                    pending.proposal
+                ]
             entry = max(
                 stage.node.audit.page(native_pb2.AuditRequest()).entries,
-                key=lambda each: each.number,
+                key=lambda audit_entry: audit_entry.number,
             )
             assert (entry.action, entry.target) == ("purge_config", "default/default/db")
-            assert [(each.before, each.after) for each in entry.changes] == [
+            assert [(field.before, field.after) for field in entry.changes] == [
                 ("1", "2"),
                 ("2", ""),
             ]

@@ -67,7 +67,7 @@ def test_secrets_are_never_on_disk_in_plaintext() -> None:
             await configuration.restore("db.txt", 1)
             assert await password.changed() == SECRET
             told = await configuration.history("db.txt")
-            assert [(each.secret, each.content, each.checksum) for each in told] == [
+            assert [(version.secret, version.content, version.checksum) for version in told] == [
                 (True, None, "")
             ] * 2 + [(True, b"", "")] + [(True, None, "")] * 2
 
@@ -182,7 +182,7 @@ def test_after_a_rotation_the_old_key_is_not_needed(caplog: pytest.LogCaptureFix
         caplog.clear()
         async with serving(having(NEW), runtime) as stage, connect(runtime, stage) as registry:
             configuration = registry.configuration
-            found = [(await configuration.get("db.txt", each)).text for each in (1, 2, 3)]
+            found = [(await configuration.get("db.txt", number)).text for number in (1, 2, 3)]
             assert found == [f"{SECRET}-{number}" for number in range(3)]
             await configuration.restore("gone.txt", 1)
             assert (await configuration.get("gone.txt")).text == SECRET

@@ -77,7 +77,7 @@ def test_a_program_runs_with_what_is_published() -> None:
             assert settings.value == Settings(3)
 
             told = await configuration.history("orders.toml")
-            assert [(each.version, each.comment, each.restores) for each in told] == [
+            assert [(version.version, version.comment, version.restores) for version in told] == [
                 (5, "", 0),
                 (4, "", 1),
                 (3, "", 0),
@@ -255,7 +255,7 @@ def test_a_growing_percentage_keeps_its_members() -> None:
 
     def chosen(percent: int, item: str = "a") -> set[str]:
         audience = ssgovern.Audience(percent=percent)
-        return {each.key for each in programs if is_in(audience, each, item)}
+        return {identity.key for identity in programs if is_in(audience, identity, item)}
 
     assert 60 < len(chosen(10)) < 140
     assert chosen(10) < chosen(50) < chosen(100)
@@ -340,7 +340,7 @@ def test_items_persist_on_client_and_node() -> None:
             connect(runtime, stage.ready.port) as registry,
         ):
             found = await registry.configuration.items()
-            assert [(each.name, each.version.size_bytes) for each in found] == [
+            assert [(item.name, item.version.size_bytes) for item in found] == [
                 ("a.txt", 5),
                 ("b.txt", 100_000),
             ]

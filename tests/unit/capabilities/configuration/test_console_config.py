@@ -113,7 +113,7 @@ def test_a_form_publishes_what_was_reviewed(site: Guarded) -> None:
     site.publish("pool: 7\n", KEY)
     assert send(site, f"/do{ITEM}/publish", late).status_code == 409
     page = site.audit.page(native_pb2.AuditRequest())
-    entries = [(each.outcome, each.target) for each in page.entries]
+    entries = [(entry.outcome, entry.target) for entry in page.entries]
     assert entries.count(("ok", f"/do{ITEM}/publish")) == 1
     assert not any("/review" in target for _, target in entries)
 
@@ -320,7 +320,7 @@ def test_a_secret_leaves_its_node_encrypted(site: Guarded, monkeypatch: pytest.M
     form = {"content": "hush-1\n", "type": "yaml", "version": "2", "secret": "yes"}
     assert send(site, f"/do{ITEM}/publish", reviewed(site, form)).status_code == 200
     reviewed(site, {"content": "hush-2\n", "type": "yaml", "version": "3"})
-    assert sum(b"check" in each for each in asked) == 2
+    assert sum(b"check" in request for request in asked) == 2
     assert b"hush" not in b"".join(asked)
 
 

@@ -27,8 +27,8 @@ ITEMS = ("prod/default/shop-db.yaml", "prod/pay/db.yaml", "test/default/Shop-DB.
 def site() -> Guarded:
     site = Guarded()
     site.front = HttpApp(site, pages=Console(site, lambda: 1_000, site.gate), gate=site.gate)
-    for each in (*ITEMS, f"{SYSTEM_NAMESPACE}/default/db.yaml"):
-        site.publish("host: redis-1\n", ServiceKey(*each.split("/")))
+    for item in (*ITEMS, f"{SYSTEM_NAMESPACE}/default/db.yaml"):
+        site.publish("host: redis-1\n", ServiceKey(*item.split("/")))
     site.publish("a: 1\n", ServiceKey("test", "default", "other.yaml"), "yaml")
     return site
 
@@ -98,7 +98,7 @@ def test_actions_on_ticked_items_name_what_they_leave_out(site: Guarded) -> None
     path = "/api/v1/namespaces/test/config/default/key.yaml"
     assert site.ask(path, "PUT", headers=bearer("admin"), json=secret).status_code == 201
     names = ("Shop-DB.yaml", "key.yaml", "other.yaml", "gone")
-    form = {"ticked": " ".join(f"test/default/{each}" for each in names)}
+    form = {"ticked": " ".join(f"test/default/{name}" for name in names)}
     replaced = done(site, "replace", form | {"old": "redis-1", "new": "redis-2"})
     assert replaced == {"told": "Items published: 1; left out: 3"}
     html = page(site, "text=redis-1")
@@ -166,11 +166,11 @@ def test_an_import_keeps_app_name_beside_other_labels(site: Guarded) -> None:
     """It becomes a label of a new item and of an existing one."""
     path, admin = "/api/v1/namespaces/dev/config/G", bearer("admin")
     site.ask(f"{path}/a", "PUT", headers=admin, json={"content": "a", "labels": {"team": "x"}})
-    about = "".join(f"- {{dataId: {each}, group: G, appName: shop}}\n" for each in "ab")
+    about = "".join(f"- {{dataId: {name}, group: G, appName: shop}}\n" for name in "ab")
     done(
         site, "import", importing({"G/a": "a", "G/b": "b", ".metadata.yml": f"metadata:\n{about}"})
     )
-    labels = [site.ask(f"{path}/{each}", headers=admin).json()["labels"] for each in "ab"]
+    labels = [site.ask(f"{path}/{name}", headers=admin).json()["labels"] for name in "ab"]
     assert labels == [{"team": "x", "appName": "shop"}, {"appName": "shop"}]
 
 

@@ -16,7 +16,7 @@ def test_a_diff_shows_context() -> None:
     """A diff shows context with the line numbers of both texts and omits distant lines."""
     old = "".join(f"{number}\n" for number in range(1, 21))
     new = old.replace("\n10\n", "\nten\n").removesuffix("\n")
-    shown = [(each.sign, each.old, each.new, each.text, each.ends) for each in difference(old, new)]
+    shown = [(line.sign, line.old, line.new, line.text, line.ends) for line in difference(old, new)]
     assert shown == [
         ("@", 0, 0, "", True),
         (" ", 7, 7, "7", True),
@@ -44,13 +44,13 @@ def test_a_diff_is_complete(old: str, new: str, most: int) -> None:
     lines: list[str | None] = list(old.splitlines(keepends=True))
     made: dict[int, str] = {}
     there = new.splitlines(keepends=True)
-    for each in shown:
-        if each.sign == "-":
-            assert (lines[each.old - 1] or "").rstrip("\r\n") == each.text
-            lines[each.old - 1] = None
-        elif each.sign == "+":
-            made[each.new] = there[each.new - 1]
-            assert made[each.new].rstrip("\r\n") == each.text
+    for line in shown:
+        if line.sign == "-":
+            assert (lines[line.old - 1] or "").rstrip("\r\n") == line.text
+            lines[line.old - 1] = None
+        elif line.sign == "+":
+            made[line.new] = there[line.new - 1]
+            assert made[line.new].rstrip("\r\n") == line.text
     left = (line for line in lines if line is not None)
     result = [made.get(number) or next(left) for number in range(1, len(there) + 1)]
     assert result == there
@@ -62,8 +62,8 @@ def test_each_column_holds_the_lines_of_its_text(old: str, new: str) -> None:
     """The left column is the diff without additions, and the right one without removals."""
     lines = difference(old, new)
     rows = side_by_side(lines)
-    assert [left for left, _ in rows if left] == [each for each in lines if each.sign != "+"]
-    assert [right for _, right in rows if right] == [each for each in lines if each.sign != "-"]
+    assert [left for left, _ in rows if left] == [line for line in lines if line.sign != "+"]
+    assert [right for _, right in rows if right] == [line for line in lines if line.sign != "-"]
 
 
 def test_columns_stay_aligned_in_a_terminal(

@@ -33,7 +33,7 @@ def test_edits_are_combined_or_marked(mine: str, theirs: str, merged: str) -> No
     """Only different changes of the same lines conflict. Each letter here is a line."""
     markers = {"<": MINE, "=": BETWEEN, ">": THEIRS}
     result = merge("a\r\nb\r\nc", "\n".join(mine), "\n".join(theirs))
-    assert result.text.split("\n") == [markers.get(each, each) for each in merged]
+    assert result.text.split("\n") == [markers.get(line, line) for line in merged]
     assert result.conflicts == merged.count("<")
     assert marked_line(result.text) == merged.find("<") + 1
 

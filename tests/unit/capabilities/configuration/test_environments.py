@@ -52,7 +52,7 @@ def test_keys_that_are_only_spelled_alike_are_reported() -> None:
     source = item("db:\n  slave_1: a\nl:\n- maxSize: 1\ncodes:\n  404: x\n")
     found = compared(source, item("db.slave1=a\nl[0].max_size=1\ncodes.404=x", "properties"))
     assert found.status == "same"
-    assert [each[1:] for each in found.respelled] == [
+    assert [difference[1:] for difference in found.respelled] == [
         ("db.slave_1", "db.slave1"),
         ("l[0].maxSize", "l[0].max_size"),
     ]
@@ -69,8 +69,8 @@ def test_the_end_of_a_long_value_is_marked_and_its_password_hidden(syntax: str) 
         assert new is not None
         found = found._replace(marks=[(new.parts, old.parts)])
     [(source, target)] = found.marks
-    assert [each.text for each in source if each.differs] == ["db-test", "&c=3"]
-    assert [each.text for each in target if each.differs] == ["db-prod"]
+    assert [part.text for part in source if part.differs] == ["db-test", "&c=3"]
+    assert [part.text for part in target if part.differs] == ["db-prod"]
     assert "Hush" not in repr(found)
 
 

@@ -27,7 +27,9 @@ def item(name: str) -> ServiceKey:
 
 def contents(found: dict[str, Any]) -> dict[str, str | None]:
     """Return contents by item name, with None for a deleted item."""
-    return {each["name"]: each["present"] and each["present"]["content"] for each in found["items"]}
+    return {
+        entry["name"]: entry["present"] and entry["present"]["content"] for entry in found["items"]
+    }
 
 
 @pytest.mark.parametrize("where", ["primary", "elsewhere"])

@@ -64,13 +64,16 @@ def test_an_item_has_versions(site: Site) -> None:
     assert (gone.json()["version"], gone.json()["changed"]) == (4, True)
     assert site.ask(ITEM).status_code == 404
     page = site.ask(f"{ITEM}/versions?page_size=3").json()
-    assert [(each["version"], each["comment"], each["restores"]) for each in page["versions"]] == [
+    assert [
+        (version["version"], version["comment"], version["restores"])
+        for version in page["versions"]
+    ] == [
         (4, "over", None),
         (3, "back", 1),
         (2, "", None),
     ]
     last = site.ask(f"{ITEM}/versions?page_token={page['next_page_token']}").json()
-    assert [each["version"] for each in last["versions"]] == [1]
+    assert [version["version"] for version in last["versions"]] == [1]
     assert last["next_page_token"] is None
 
 
@@ -125,7 +128,9 @@ def test_a_version_is_tried_promoted_and_abandoned(site: Site) -> None:
     abandoned = site.ask(ITEM).json()
     assert (abandoned["content"], abandoned["trial"]) == ("pool: 4\n", None)
     page = site.ask(f"{ITEM}/versions").json()
-    shares = [each["audience"] and each["audience"]["percent"] for each in page["versions"]]
+    shares = [
+        version["audience"] and version["audience"]["percent"] for version in page["versions"]
+    ]
     assert shares == [None, 1, None, 50, 10, None]
 
 
@@ -161,7 +166,7 @@ def test_items_are_listed_in_pages_from_all_primaries(site: Site) -> None:
     while token is not None:
         page = site.ask(f"{GROUP}?prefix=app-&page_size=10&page_token={token}").json()
         assert len(page["items"]) <= 10
-        found += [each["name"] for each in page["items"]]
+        found += [item["name"] for item in page["items"]]
         token = page["next_page_token"]
     assert found == names
 
@@ -190,7 +195,7 @@ def test_the_caller_is_the_author_and_is_audited() -> None:
     page = site.audit.page(native_pb2.AuditRequest())
     entry = page.entries[-1]
     assert (entry.who, entry.action, entry.target) == ("token config-publisher", "put", ITEM)
-    assert [(each.name, each.after) for each in entry.changes] == [
+    assert [(field.name, field.after) for field in entry.changes] == [
         ("version", "1"),
         ("line 1", "hush"),
     ]
@@ -299,7 +304,7 @@ def test_several_items_are_published_as_one(site: Site) -> None:
     assert (said["content"], said["release"], said["comment"]) == ("pool: 4\n", "one", "both")
     assert site.ask(f"{release}/one", "PUT", json={"items": items}).status_code == 409
     back = site.ask(f"{release}/two", "PUT", json={"roll_back": "one"})
-    assert [each["deleted"] for each in back.json()["items"]] == [True, False]
+    assert [item["deleted"] for item in back.json()["items"]] == [True, False]
     assert site.ask(ITEM).json()["content"] == "pool: 3\n"
     for body in ({}, {"items": items, "roll_back": "one"}, {"items": [*items, *items]}):
         assert site.ask(f"{release}/three", "PUT", json=body).status_code == 400

@@ -45,8 +45,8 @@ def test_each_state_names_who_and_why() -> None:
                 ann, bob = a.configuration, b.configuration
 
                 async def due() -> list[int]:
-                    inboxes = [inbox_of(await each.all_proposals()) for each in (ann, bob)]
-                    return [each.due(runtime.wall_ms()) for each in inboxes]
+                    inboxes = [inbox_of(await client.all_proposals()) for client in (ann, bob)]
+                    return [inbox.due(runtime.wall_ms()) for inbox in inboxes]
 
                 refused = (await ann.publish("a.txt", "1")).proposal
                 assert await due() == [0, 1]
@@ -65,13 +65,13 @@ def test_each_state_names_who_and_why() -> None:
                     ("outdated", "bob", "version 1 was published since"),
                     ("approved", "ann", ""),
                 ]
-                assert all(each.state_at_ms for each in found)
+                assert all(proposal.state_at_ms for proposal in found)
                 assert await due() == [1, 0]
-                assert [each.state for each in await bob.all_proposals()] == [
+                assert [proposal.state for proposal in await bob.all_proposals()] == [
                     "outdated",
                     "approved",
                 ]
-                assert [each.number for each in await bob.proposals()] == [outdated]
+                assert [proposal.number for proposal in await bob.proposals()] == [outdated]
                 assert (await ann.proposal("a.txt", refused, closed=True)).version.text == "1"
                 for ask in (ann.proposal, bob.approve):
                     with pytest.raises(NotFoundError):
@@ -194,7 +194,7 @@ def closed_after(refusals: list[tuple[str, int]], kept: pb.ConfigClosedKept | No
         for piece in frozen.pieces():
             items.restore(piece)
         assert items.freeze().in_order() == frozen.in_order()
-    return sorted(each.number // 2 for _, each in items.all_proposals())
+    return sorted(proposal.number // 2 for _, proposal in items.all_proposals())
 
 
 def test_the_entry_bounds_the_closed_proposals() -> None:
@@ -240,8 +240,8 @@ def test_the_switch_changes_only_its_own_role() -> None:
                     await set_approval(users, "prod", 0, on=True)
                 assert (await set_approval(users, "prod", 0, on=False)).other_roles == ["release"]
             found_by = native_pb2.AuditRequest(namespace="live")
-            said = [line_of(each) for each in stage.node.audit.page(found_by).entries]
-            switched = [each for each in said if "turn approval" in each]
+            said = [line_of(entry) for entry in stage.node.audit.page(found_by).entries]
+            switched = [line for line in said if "turn approval" in line]
             assert len(switched) == 2
             assert ": turn approval off for live " in switched[0]
             assert ": turn approval on for live;" in switched[1]

@@ -86,7 +86,7 @@ class Log:
         item = self.state.topic(topic)
         assert item is None or isinstance(item, Item)
         versions = () if item is None else item.versions
-        return [pb.ConfigVersion.FromString(each).content.decode() for each in versions]
+        return [pb.ConfigVersion.FromString(version).content.decode() for version in versions]
 
 
 def release_key(name: str) -> model_pb2.ServiceKey:
@@ -239,7 +239,7 @@ def settle_all(logs: dict[ServiceKey, Log], *, abandon: bool) -> None:
         for attempt in list(releases.undecided.values()):
             logs[RELEASE].decide(to_wire(attempt.release, attempt.began))
     for key in (A, B):
-        for attempt in [each.attempt for each in logs[key].preparing.prepared.values()]:
+        for attempt in [prepared.attempt for prepared in logs[key].preparing.prepared.values()]:
             there = releases.get(RELEASE._replace(service=attempt.release))
             wanted = to_wire(attempt.release, attempt.began)
             if there is None or there.attempt != attempt:

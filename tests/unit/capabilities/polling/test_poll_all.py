@@ -22,7 +22,7 @@ def copies_of(cluster: PolledCluster) -> PolledTopics:
 
 async def findings(cluster: PolledCluster) -> dict[str, str]:
     health = await cluster.in_node(1, cluster.nodes[1].health.health(is_admin=True, age_s_max=0))
-    return {each.check: f"{each.problem}: {each.remedy}" for each in health.findings}
+    return {finding.check: f"{finding.problem}: {finding.remedy}" for finding in health.findings}
 
 
 def test_programs_share_the_nodes_subscriptions() -> None:
@@ -36,7 +36,7 @@ def test_programs_share_the_nodes_subscriptions() -> None:
         await fleet[0].catch_up()
         of_one = len(node.server), node.push.subscriptions.count, len(copies_of(cluster))
         tasks = cluster.start(*fleet)
-        await until(lambda: all(each.is_served for each in fleet))
+        await until(lambda: all(poller.is_served for poller in fleet))
         assert (len(node.server), node.push.subscriptions.count, len(copies_of(cluster))) == of_one
         assert len((await cluster.admin.subscribers("orders")).subscribers) == 100
         for task in tasks:
@@ -62,9 +62,9 @@ def test_a_large_list_arrives_as_its_changes() -> None:
         [delta] = (await slow.poll())["services"]
         assert ([e["id"] for e in delta["instances"]], delta["removed"]) == (["h:100"], ["h:1"])
         whole = (await Poller("new", 1, "big").catch_up()).services["big"]
-        for each in (quick, slow):
-            assert each.services["big"]["instances"] == whole["instances"]
-            assert each.services["big"]["tag"] == whole["tag"]
+        for poller in (quick, slow):
+            assert poller.services["big"]["instances"] == whole["instances"]
+            assert poller.services["big"]["tag"] == whole["tag"]
 
     with_polled_cluster(body)
 
@@ -138,7 +138,7 @@ def test_a_list_in_flight_confirms_nothing() -> None:
         assert (await program.poll())["services"]
         drain = "services/default/orders/instances/h:2/drain"
         _, late = await ask(1, "POST", drain, {"timeout_ms": 1_000})
-        assert [each["client_name"] for each in late["lacking"]] == ["web"]
+        assert [subscriber["client_name"] for subscriber in late["lacking"]] == ["web"]
         await program.poll("0")
         assert (await ask(1, "POST", drain, {"timeout_ms": 1_000}))[1]["applied"]
 
@@ -155,7 +155,7 @@ def test_each_program_gets_its_own_trial_and_is_named_for_its_rejection() -> Non
         tasks = cluster.start(*fleet)
         await items.publish("web.txt", long, audience=ssgovern.Audience(names=("b",)))
         assert (await items.wait_applied("web.txt")).subscribers == 2
-        assert [each.items["web.txt"]["content"] for each in fleet] == ["old", long]
+        assert [poller.items["web.txt"]["content"] for poller in fleet] == ["old", long]
         tasks[1].cancel()
         await items.publish("web.txt", "bad", force=True)
         await fleet[1].poll()
@@ -192,7 +192,7 @@ def test_a_right_ends_and_begins_for_its_holder_alone() -> None:
         assert (other.ids("orders"), other.items["a.txt"]["content"]) == (["hidden:1"], "hidden")
         assert len(await admin.get("web")) == 1
         listed = (await admin.subscribers("orders")).subscribers
-        assert [each.client_name for each in listed] == ["other"]
+        assert [subscriber.client_name for subscriber in listed] == ["other"]
         await access.set_role("web", [own, *rights])
         await until(lambda: web.ids("orders") and web.items["a.txt"]["version"], 15)
 
@@ -223,9 +223,9 @@ def test_a_full_node_is_loud_and_locks_no_other_token_out() -> None:
         access = AccessAdministration(cluster.admin)
         second = (await access.create_token(roles=["admin"])).token
         fleet = [Poller(f"web-{n}", 1, "orders", token=ADMIN.text) for n in range(17)]
-        cluster.start(*[await each.catch_up() for each in fleet[:14]])
+        cluster.start(*[await poller.catch_up() for poller in fleet[:14]])
         assert "polling-room" not in await findings(cluster)
-        cluster.start(*[await each.catch_up() for each in fleet[14:16]])
+        cluster.start(*[await poller.catch_up() for poller in fleet[14:16]])
         assert "fill 88 %" in (await findings(cluster))["polling-room"]
         await fleet[16].register("web")
         cluster.start(fleet[16])
@@ -234,7 +234,7 @@ def test_a_full_node_is_loud_and_locks_no_other_token_out() -> None:
         assert "raise limits.polling_programs_max" in fleet[16].refusals[-1]
         assert "refuses new Spring starters" in (await findings(cluster))["polling-room"]
         assert len(await cluster.admin.get("web")) == 1
-        assert not any(each.refusals for each in fleet[:16])
+        assert not any(poller.refusals for poller in fleet[:16])
         await Poller("other", 1, "orders", token=second).catch_up()
 
     settings = GUARDED | {"limits.polling_programs_max": "18"}
@@ -250,7 +250,7 @@ def test_a_burst_of_programs_is_admitted_in_turns() -> None:
         await until(lambda: cluster.programs_at(1))
         await asyncio.sleep(0.04)
         assert cluster.programs_at(1) < 100
-        await until(lambda: all(each.is_served for each in fleet), 5)
+        await until(lambda: all(poller.is_served for poller in fleet), 5)
 
     with_polled_cluster(body)
 
@@ -265,7 +265,7 @@ def test_too_many_topics_refuse_only_the_poll_that_adds_one() -> None:
         assert "limits.followed_max" in refused.refusals[0]
         assert await served.poll("0")
         listed = (await cluster.admin.subscribers("a")).subscribers
-        assert [each.client_name for each in listed] == ["served"]
+        assert [subscriber.client_name for subscriber in listed] == ["served"]
 
     with_polled_cluster(body, settings={"limits.followed_max": "2"})
 
@@ -279,7 +279,7 @@ def test_polls_show_when_the_report_settings_have_changed() -> None:
         cluster.start(program)
         first = (await ask(1, "GET", "reporting/web"))[1]["tag"]
         await asyncio.sleep(120)
-        assert {each["reporting"] for each in program.answers[-20:]} == {first}
+        assert {answer["reporting"] for answer in program.answers[-20:]} == {first}
         await cluster.admin.configuration.publish("@web/ssg-report.properties", "log_level=info")
         await until(lambda: program.answers[-1]["reporting"] != first, 15)
         assert (await ask(1, "GET", "reporting/web"))[1]["tag"] == program.answers[-1]["reporting"]

@@ -41,7 +41,7 @@ def test_retries_are_not_read_until_their_turn() -> None:
         unread = "503 this server is overloaded, and admits clients slowly: try again"
         assert {refusal for program in fleet for refusal in program.refusals} == {unread}
         delays.pop()
-        await until(lambda: all(each.is_served for each in fleet), 5)
+        await until(lambda: all(poller.is_served for poller in fleet), 5)
 
     with_polled_cluster(body)
 

@@ -24,12 +24,12 @@ def key_of(service: str) -> ServiceKey:
 
 def not_held_by(cluster: PolledCluster, node: int) -> Iterator[str]:
     names = (f"svc-{number}" for number in count())
-    return (each for each in names if not cluster.holds(node, key_of(each)))
+    return (name for name in names if not cluster.holds(node, key_of(name)))
 
 
 def routed_to(program: Poller, service: str) -> list[str]:
     routes = program.services[service]["rules"]["routes"]
-    return [version for each in routes for version in each["split"][0]["to"]["version"]]
+    return [version for route in routes for version in route["split"][0]["to"]["version"]]
 
 
 async def wait_applied(
@@ -45,7 +45,9 @@ async def drain(service: str, instance: str, timeout_ms: int = 3_000) -> dict[st
     path = f"services/default/{service}/instances/{instance}/drain"
     status, answer = await ask(1, "POST", path, {"timeout_ms": timeout_ms})
     assert status == 200, answer
-    return dict(answer) | {"lacking": [each["client_name"] for each in answer["lacking"]]}
+    return dict(answer) | {
+        "lacking": [subscriber["client_name"] for subscriber in answer["lacking"]]
+    }
 
 
 def test_a_drain_counts_each_program_of_a_node_that_lacks_the_shard() -> None:
@@ -65,7 +67,7 @@ def test_a_drain_counts_each_program_of_a_node_that_lacks_the_shard() -> None:
         await admin.register(neighbour, host="h", port=1)
         later = (await admin.subscribers(neighbour)).position
         delivery = await wait_applied(cluster, service, later, timeout=3)
-        assert [each.client_name for each in delivery.lacking] == ["stuck"]
+        assert [subscriber.client_name for subscriber in delivery.lacking] == ["stuck"]
         fleet[1].is_stuck = False
         delivery = await wait_applied(cluster, service, later, timeout=3)
         assert (delivery.complete, delivery.subscribers) == (True, 2)
@@ -111,13 +113,13 @@ def test_a_rule_on_trial_reaches_its_audience_alone(is_for_all: bool) -> None:
     async def body(cluster: PolledCluster) -> None:
         service, items = next(not_held_by(cluster, 5)), cluster.admin.configuration
         name = f"@{'ssg-all' if is_for_all else service}/ssg-rules.route.yaml"
-        fleet = [await Poller(each, 5, service, "other").catch_up() for each in ("a", "b")]
+        fleet = [await Poller(program, 5, service, "other").catch_up() for program in ("a", "b")]
         cluster.start(*fleet)
 
         async def versions() -> list[list[str]]:
             delivery = await items.wait_applied(name, timeout=5, deleted_too=True)
             assert (delivery.complete, delivery.subscribers) == (True, 2)
-            return [routed_to(each, service) for each in fleet]
+            return [routed_to(poller, service) for poller in fleet]
 
         async def publish(version: str, *names: str) -> list[list[str]]:
             text = _ROUTE.format("*" if is_for_all else service, version)
@@ -160,23 +162,23 @@ def test_programs_outlive_their_node_and_spread_when_it_returns() -> None:
 
     async def body(cluster: PolledCluster) -> None:
         fleet = [Poller(f"web-{n}", n % 3 + 1, "web") for n in range(150)]
-        for number, each in enumerate(fleet):
-            each.others = sorted({1, 2, 3} - {each.node}, reverse=number % 2 == 0)
-            await each.register("web")
+        for number, poller in enumerate(fleet):
+            poller.others = sorted({1, 2, 3} - {poller.node}, reverse=number % 2 == 0)
+            await poller.register("web")
         cluster.start(*fleet)
-        await until(lambda: all(len(each.ids("web")) == 150 for each in fleet))
+        await until(lambda: all(len(poller.ids("web")) == 150 for poller in fleet))
         tag = fleet[0].services["web"]["tag"]
         cluster.world.processes["n3"].kill()
         await asyncio.sleep(60)
         assert cluster.programs_at(1) + cluster.programs_at(2) == 150
         cluster.world.processes["n3"].start()
-        await until(lambda: any(each.node == 3 for each in fleet))
+        await until(lambda: any(poller.node == 3 for poller in fleet))
         await asyncio.sleep(1)
-        assert sum(each.node == 3 for each in fleet) < 15
+        assert sum(poller.node == 3 for poller in fleet) < 15
         await asyncio.sleep(30)
         counts = [*map(cluster.programs_at, (1, 2, 3))]
         assert (sum(counts), max(counts) <= 50 + TOLERATED_CLIENTS) == (150, True), counts
-        assert {each.services["web"]["tag"] for each in fleet} == {tag}
+        assert {poller.services["web"]["tag"] for poller in fleet} == {tag}
 
     with_polled_cluster(body, 3)
 
@@ -189,11 +191,11 @@ def test_programs_divide_a_limit(size: int) -> None:
         fleet = [await Poller(name, 1, "sold").catch_up() for name in "abcd"]
         held = dict.fromkeys(fleet, 0)
         for turn in range(4):
-            for each in fleet:
-                report = {"limit": "0" * 32, "demand": 600_000, "held": held[each]}
-                asked = {"id": each.id, "service": "sold", "side": "caller", "reports": [report]}
+            for poller in fleet:
+                report = {"limit": "0" * 32, "demand": 600_000, "held": held[poller]}
+                asked = {"id": poller.id, "service": "sold", "side": "caller", "reports": [report]}
                 _, answer = await ask(1 + turn % size, "POST", "following/default/limits", asked)
-                held[each] = answer["grants"][0]["share"]
+                held[poller] = answer["grants"][0]["share"]
         assert [*held.values()] == [250_000] * 4
 
     with_polled_cluster(body, size)

@@ -33,7 +33,7 @@ def test_only_changes_are_sent_and_additions_at_once():
         [service] = web.pushes[-1]["services"]
         assert [instance["id"] for instance in service["instances"]] == ["h:3"]
         await asyncio.sleep(1)
-        assert [it["service"] for it in web.sent[-1]["changes"]["services"]] == ["orders"]
+        assert [entry["service"] for entry in web.sent[-1]["changes"]["services"]] == ["orders"]
         await admin.configuration.publish("a.txt", "new")
         assert (await admin.configuration.wait_applied("a.txt", timeout=5)).subscribers == 1
         assert web.items["a.txt"]["content"] == "new"
@@ -216,7 +216,7 @@ def test_doctor_names_a_program_whose_proxy_drops_the_upgrade():
         async def advice():
             asked = cluster.nodes[1].health.health(is_admin=True, age_s_max=0)
             findings = (await cluster.in_node(1, asked)).findings
-            return [it.detail for it in findings if it.check == "polling-upgrade"]
+            return [finding.detail for finding in findings if finding.check == "polling-upgrade"]
 
         path, key = "following/default/stream?name=web", {"sec-websocket-key": "a2V5"}
         status, problem = await ask(1, "GET", path, **key)

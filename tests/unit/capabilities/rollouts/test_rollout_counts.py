@@ -66,9 +66,12 @@ def test_every_sign_reaches_its_version_once(stores: Stores) -> None:
     stores.send("report", report("web", attempts=attempts, **standing))
     own = [
         calls("web", [0.01] * 7, AT_MS, is_incoming=True, status_class=4, version="v2"),
-        *(calls("mysql", [0.01] * 3, AT_MS, status_class=each) for each in (0, 2, 4, 5)),
+        *(
+            calls("mysql", [0.01] * 3, AT_MS, status_class=status_class)
+            for status_class in (0, 2, 4, 5)
+        ),
     ]
-    logs = [pb.ReportedLog(time_us=1000 * AT_MS, severity=each) for each in (13, 17, 21)]
+    logs = [pb.ReportedLog(time_us=1000 * AT_MS, severity=severity) for severity in (13, 17, 21)]
     stores.send("report", report("orders", instance="b#7", version="v2", calls=own, logs=logs))
     _, new, old, *_ = judged(stores)
     assert (new.total, old.total, old.signs) == (7, 50, {})
@@ -129,14 +132,14 @@ def test_a_route_has_the_failures_of_every_view_and_its_calls_once(stores: Store
 
 def test_spans_count_304_as_a_success_and_a_message_as_a_job(stores: Stores) -> None:
     served = [
-        span(SERVER, {"http.route": "/", "http.response.status_code": each}, at_ms=AT_MS)
-        for each in (302, 304, 304)
+        span(SERVER, {"http.route": "/", "http.response.status_code": status}, at_ms=AT_MS)
+        for status in (302, 304, 304)
     ]
     job = span(5, {"messaging.system": "kafka", "messaging.destination": "mail"}, at_ms=AT_MS)
     stores.send("traces", spans_of("orders", *served, job, resource={"service.version": "v2"}))
     _, new, _, routes, *_ = judged(stores)
     assert (new.total, new.count("3xx"), new.count("jobs")) == (4, 1, 1)
-    assert {key: each.new.count("3xx") for key, each in routes.items()} == {
+    assert {key: route_calls.new.count("3xx") for key, route_calls in routes.items()} == {
         "/": 1,
         "mail": 0,
     }
@@ -182,7 +185,7 @@ def test_thirty_rollouts_share_one_query_in_each_interval(stores: Stores) -> Non
     async def read_all() -> list[int]:
         range_ms = now_ms - 23_000, now_ms
         found = await asyncio.gather(*(reader.counts("default", e, *range_ms) for e in names))
-        return [sum(one.total.calls for one in each.series) for each in found]
+        return [sum(series.total.calls for series in counted.series) for counted in found]
 
     async def three_intervals() -> None:
         nonlocal now_ms

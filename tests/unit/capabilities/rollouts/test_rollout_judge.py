@@ -64,7 +64,9 @@ class Release:
                 machine.advance(self.rollout, seen)
             stored = record_of(self.rollout).model_dump_json(exclude_defaults=True)
             self.rollout = state_of(RolloutRecord.model_validate_json(stored))
-            assert all(wording.waiting(self.rollout, each) is not None for each in LANGUAGES)
+            assert all(
+                wording.waiting(self.rollout, language) is not None for language in LANGUAGES
+            )
         return self.rollout.state, self.rollout.percent
 
     def serve(
@@ -100,7 +102,7 @@ class Release:
         return self.play(seconds, lambda: Interval(self.now_ms, new, old))
 
     def strikes(self) -> list[tuple[str, str]]:
-        return [(each.sign, each.route) for each in self.rollout.events if each.sign]
+        return [(event.sign, event.route) for event in self.rollout.events if event.sign]
 
     def notes(self) -> str:
         assert len(summary.notes(self.rollout, "zh")) == len(summary.notes(self.rollout))
@@ -166,7 +168,7 @@ def test_a_route_on_which_the_old_version_gives_only_4xx_counts_only_with_failur
 
 @pytest.mark.parametrize("has_routes", [False, True])
 def test_a_fix_may_answer_with_4xx_where_the_old_version_fails(has_routes: bool) -> None:
-    run, answers = Release(), [{"POST /items": each} for each in ("4xx", "failing")]
+    run, answers = Release(), [{"POST /items": sign} for sign in ("4xx", "failing")]
     assert run.serve(3_000, *answers, has_routes=has_routes) == ("retiring", 100)
     assert run.strikes() == []
 
@@ -276,7 +278,7 @@ def test_waiting_prints_each_reason_once_in_a_step(
     assert asyncio.run(progress.follow(client, client, states[0], "", 0)) == 0
     printed = capsys.readouterr().err
     texts = "not conclusive", "counts are unavailable", "waiting for calls", "worse"
-    assert [printed.count(each) for each in texts] == [1, 1, 2, 0]
+    assert [printed.count(text) for text in texts] == [1, 1, 2, 0]
 
 
 # --- the old version's part ----------------------------------------------------------------
@@ -349,7 +351,7 @@ def test_the_receivers_are_told_to_stop_a_worker(monkeypatch: pytest.MonkeyPatch
     run, told = Release(), []
 
     async def notify(_self: object, notice: Any) -> None:
-        told.append(" ".join([notice.title[0], *(each[0] for each in notice.lines)]))
+        told.append(" ".join([notice.title[0], *(line[0] for line in notice.lines)]))
 
     monkeypatch.setattr(AlarmOperations, "__init__", lambda *_: None)
     monkeypatch.setattr(AlarmOperations, "notify", notify)

@@ -36,7 +36,7 @@ WELL, FAILING = Calls(100, 0, {20.0: 100}), Calls(100, 50, {20.0: 100})
 def found_at(signal: Any, values: list[float], usual: float, limit: float = 0) -> int | None:
     """Return the first minute with a finding. There is one value for each minute."""
     old = [ProcessFigures("a", {signal: [(0, usual)]})]
-    series = [(60_000 * n, each) for n, each in enumerate(values)]
+    series = [(60_000 * n, value) for n, value in enumerate(values)]
     for minute in range(len(values)):
         new = [ProcessFigures("b", {signal: series[: minute + 1]}, limit)]
         if first_finding(VersionProcesses(new, old), ()):
@@ -46,7 +46,7 @@ def found_at(signal: Any, values: list[float], usual: float, limit: float = 0) -
 
 
 def test_every_signal_has_a_name_that_can_be_ignored() -> None:
-    assert {*FINDINGS, *(each.name for each in RESOURCE_SIGNALS)} == {*get_args(SignalName)}
+    assert {*FINDINGS, *(signal.name for signal in RESOURCE_SIGNALS)} == {*get_args(SignalName)}
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ def test_every_signal_has_a_name_that_can_be_ignored() -> None:
 )
 def test_a_real_heap_rises_in_steps(percents: str, leaks: bool) -> None:
     """These were measured on OpenJDK 17. Each leak ended in an OutOfMemoryError."""
-    minute = found_at("memory", [float(each) for each in percents.split()[:-1]], 12, 100)
+    minute = found_at("memory", [float(part) for part in percents.split()[:-1]], 12, 100)
     assert (minute is not None) == leaks
 
 

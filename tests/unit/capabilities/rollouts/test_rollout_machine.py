@@ -80,14 +80,14 @@ class Run:
             self.now_ms += 10_000
             fields = {"new": 2, "old": 2, "behind": None, "counts": self._calls} | seen
             machine.advance(rollout, Seen(self.now_ms, **fields))
-            assert all(wording.waiting(rollout, each) is not None for each in LANGUAGES)
+            assert all(wording.waiting(rollout, language) is not None for language in LANGUAGES)
         return rollout.state, rollout.percent
 
     def obey(self, command: Any) -> None:
         machine.obey(self.rollout, command, "bob", self.now_ms)
 
     def causes(self) -> list[str]:
-        return [each.cause for each in self.rollout.events if each.cause]
+        return [event.cause for event in self.rollout.events if event.cause]
 
 
 def test_a_good_version_passes_every_step_and_the_old_one_keeps_its_size() -> None:
@@ -203,7 +203,7 @@ def test_the_alarm_of_a_rolled_back_version_does_not_block_its_fix() -> None:
         alarm = AlarmFacts(namespace="", service=service, name="a", on="version", subject=version)
         return observer.concerns(Run(to="v3").rollout, alarm)
 
-    assert [concerns("orders", each) for each in ("v1", "v2", "v3")] == [True, False, True]
+    assert [concerns("orders", label) for label in ("v1", "v2", "v3")] == [True, False, True]
     assert concerns("stock", "v2")
 
 
@@ -325,7 +325,7 @@ def test_warming_up_does_not_excuse_a_slow_version_to_the_end(instances: int) ->
     run = Run()
     run.wait(6_000, Calls(20, 0, {350.0: 20}), Calls(20, 0, {200.0: 20}), new=instances)
     assert run.causes() == ["slow", "slow"]
-    assert all(each.percent < 100 for each in run.rollout.events)
+    assert all(event.percent < 100 for event in run.rollout.events)
 
 
 def test_a_cold_start_does_not_hold_a_quiet_step() -> None:
@@ -363,12 +363,12 @@ def test_each_sign_rolls_back_and_is_named(sign: str, steps: list[Any]) -> None:
     run = Run(steps=[100] if steps == ["all"] else steps)
     run.wait(100, new=0)
     assert run.wait(400, SIGNS[sign]) == ("rolled-back", 0)
-    assert [each.sign for each in run.rollout.events if each.cause] == [sign, sign]
+    assert [event.sign for event in run.rollout.events if event.cause] == [sign, sign]
     assert f"(signal: {sign})" in wording.outcome(run.rollout)
     assert sign in wording.outcome(run.rollout, "zh")
 
 
-@pytest.mark.parametrize("sign", [each for each in SIGNS if each != "silent"])
+@pytest.mark.parametrize("sign", [sign for sign in SIGNS if sign != "silent"])
 def test_a_sign_blames_neither_version_if_both_show_it_or_it_is_ignored(sign: str) -> None:
     assert Run().wait(1_500, SIGNS[sign], SIGNS[sign]) == ("done", 100)
     assert Run(ignore=[sign]).wait(1_500, SIGNS[sign]) == ("done", 100)
@@ -516,7 +516,7 @@ SLOWED = Calls(500, 0, {160.0: 500})
 def test_the_baseline_ends_before_the_first_call_of_a_version_that_was_deployed_first() -> None:
     beside, gap = (60, FAILING, FAILING), (20, Calls(), FAILING)
     found = earlier((300, Calls(), WELL), beside, gap, beside, (100, FAILING, Calls()))
-    assert [each.old for each in found or ()] == [WELL] * 30
+    assert [interval.old for interval in found or ()] == [WELL] * 30
     assert baseline.before_change([Interval(0, WELL, WELL)], is_all=False) is None
 
 
@@ -633,10 +633,10 @@ def marked(rollout: Rollout, instances: list[Instance]) -> dict[str, tuple[bool,
     """Apply the marks in place until nothing changes; return each instance's switch and weight."""
     while marks := steering.plan_marks(rollout, instances):
         for before, enabled, weight in marks:
-            index = [each.id for each in instances].index(before.id)
+            index = [member.id for member in instances].index(before.id)
             change = {"weight": weight} if enabled is None else {"enabled": enabled}
             instances[index] = replace(instances[index], **change)
-    return {each.id: (each.enabled, each.weight) for each in instances}
+    return {member.id: (member.enabled, member.weight) for member in instances}
 
 
 @pytest.mark.parametrize(
@@ -646,14 +646,18 @@ def marked(rollout: Rollout, instances: list[Instance]) -> dict[str, tuple[bool,
 def test_a_version_stays_text_in_the_rule(version: str, old: str) -> None:
     run = Run(to=version)
     run.rollout.fleet = run.rollout.fleet._replace(old_versions=[old])
-    candidates = [instance(n, each) for n, each in enumerate((old, version))]
+    candidates = [instance(n, label) for n, label in enumerate((old, version))]
 
     def selected(labels: Any) -> list[str]:
-        return [each.version for each in candidates if compile_labels(labels)(labels_of(each))]
+        return [
+            candidate.version
+            for candidate in candidates
+            if compile_labels(labels)(labels_of(candidate))
+        ]
 
     def rules() -> list[Any]:
         found = check_text(steering.route_text(run.rollout)).document.rules
-        assert all(isinstance(each, RouteRule) for each in found)
+        assert all(isinstance(rule, RouteRule) for rule in found)
         return [*found]
 
     run.wait(40)
@@ -745,8 +749,10 @@ def test_lanes_and_copies_of_other_sites_are_neither_counted_nor_marked() -> Non
     run.obey("abort")
     others = [{"lane": "test"}, {"ssg-origin": "site/east"}]
     instances = [instance(1, "v1"), instance(2, "v2")]
-    instances += [replace(instance(3 + n, "v2"), metadata=each) for n, each in enumerate(others)]
-    assert [len(each) for each in steering.sides_of(run.rollout, instances)] == [1, 1]
+    instances += [
+        replace(instance(3 + n, "v2"), metadata=metadata) for n, metadata in enumerate(others)
+    ]
+    assert [len(side) for side in steering.sides_of(run.rollout, instances)] == [1, 1]
     assert [on for on, _ in marked(run.rollout, instances).values()] == [True, False, True, True]
 
 
@@ -757,7 +763,7 @@ def test_a_cohort_has_whole_hosts_and_others_in_the_second_try() -> None:
     for strikes, percent, hosts in ((0, 5, "aa"), (0, 99, "aabb"), (1, 0, ""), (1, 5, "cc")):
         rollout.strikes, rollout.phase = strikes, Running("shifting", percent)
         steering.choose_cohort(rollout, instances)
-        assert "".join(each[0] for each in rollout.marks.cohort) == hosts
+        assert "".join(member[0] for member in rollout.marks.cohort) == hosts
 
 
 @pytest.mark.parametrize("text", ["5%,confirm,50%", "5 %, Confirm, 50 %,", "５％，confirm、50％"])
@@ -781,9 +787,11 @@ def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
         capture_output=True,
         check=True,
     )
-    found = {each["setting"]: each["ours"] for each in map(json.loads, done.stdout.splitlines())}
-    assert [each["rolled_back"] for each in found.values()][:8] == [0] * 8
-    assert [each["stalled"] for each in found.values()][:8] == [0] * 8
+    found = {
+        result["setting"]: result["ours"] for result in map(json.loads, done.stdout.splitlines())
+    }
+    assert [result["rolled_back"] for result in found.values()][:8] == [0] * 8
+    assert [result["stalled"] for result in found.values()][:8] == [0] * 8
     assert found["makes both fail 40 %"]["rolled_back"] >= 0.99
     for trouble in ("calm", "noisy", "deploying", "with outages"):
         good = found[f"3 callers, {trouble}"]
@@ -791,7 +799,7 @@ def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
         assert found[f"breaks 1 of 3 callers, {trouble}"]["stopped_early"] >= 0.9
     assert found["fails 5 %"]["rolled_back"] >= 0.99
     assert found["fails every call"]["p95_s"] <= 45
-    assert max(each["p95_s"] for name, each in found.items() if "always" in name) <= 60
+    assert max(result["p95_s"] for name, result in found.items() if "always" in name) <= 60
 
 
 def test_browsers_that_all_stay_on_the_old_version_are_no_silence() -> None:
@@ -928,7 +936,7 @@ def test_only_critical_alarms_that_fired_during_a_rollout_count() -> None:
         "pending": {"progress": AlarmProgress()},
     }
     ledger = AlarmLedger(alarms=[TrackedAlarm(name=name, **usual | e) for name, e in kinds.items()])
-    assert [each.name for each in observer.critical_since_start(run.rollout, ledger)] == ["new"]
+    assert [alarm.name for alarm in observer.critical_since_start(run.rollout, ledger)] == ["new"]
 
 
 @pytest.mark.parametrize(
@@ -963,7 +971,7 @@ def test_a_partly_slow_version_is_withdrawn_early_and_widens_only_if_it_gets_fas
         slow = round(calls * missing)
         new = Calls(calls, 0, {20.0: calls - slow, 200.0: slow})
         run.wait(10, new, Calls(100 - calls, 0, {20.0: 100 - calls}), new=run.rollout.wanted_new)
-    first = next(each for each in run.rollout.events if each.sign)
+    first = next(event for event in run.rollout.events if event.sign)
     assert first.new
     assert first.new.calls < 100
     assert (run.rollout.state, max(e.percent for e in run.rollout.events)) == (state, widest)

@@ -50,12 +50,12 @@ def changed(tree: ast.AST) -> Iterator[str]:
 
 def test_only_its_owner_changes_a_part_of_the_state() -> None:
     owners = {name: paths for paths, names in OWNERS.items() for name in names}
-    assert owners.keys() == {each.name for each in dataclasses.fields(model.Rollout)}
+    assert owners.keys() == {field.name for field in dataclasses.fields(model.Rollout)}
     writes = {
-        (path, each.removeprefix("rollout."))
+        (path, name.removeprefix("rollout."))
         for path, tree in TREES.items()
-        for each in changed(tree)
-        if each.startswith("rollout.") and path not in BEFORE_THE_START
+        for name in changed(tree)
+        if name.startswith("rollout.") and path not in BEFORE_THE_START
     }
     assert {e for e in writes if not e[0].startswith(owners[e[1]])} == EXCEPTIONS
 
@@ -65,24 +65,24 @@ def test_no_class_of_the_state_has_more_than_25_fields() -> None:
     sizes: dict[type, int] = {}
 
     def visit(hint: object) -> None:
-        for each in get_args(hint):
-            visit(each)
+        for argument in get_args(hint):
+            visit(argument)
         if isinstance(hint, type) and hint.__module__.startswith("ssgovern.") and hint not in sizes:
             declared = getattr(hint, "model_fields", {}).items()
-            hints = {name: each.annotation for name, each in declared} or get_type_hints(hint)
+            hints = {name: field.annotation for name, field in declared} or get_type_hints(hint)
             sizes[hint] = len(hints)
-            for each in hints.values():
-                visit(each)
+            for annotation in hints.values():
+                visit(annotation)
 
     visit(model.Rollout)
-    assert {"Running", "Tally", "WatchedCaller"} <= {each.__name__ for each in sizes}
+    assert {"Running", "Tally", "WatchedCaller"} <= {size.__name__ for size in sizes}
     assert max(sizes.values()) <= 25, sizes
 
 
 def test_the_judge_cannot_make_a_transition() -> None:
     judging = [ast.unparse(tree) for path, tree in TREES.items() if path.startswith("judging/")]
     assert judging
-    assert not any("rollouts.states" in each for each in judging)
+    assert not any("rollouts.states" in name for name in judging)
 
 
 def test_a_function_that_asks_changes_nothing() -> None:
@@ -96,15 +96,18 @@ def test_a_function_that_asks_changes_nothing() -> None:
     ]
 
     def changes_an_argument(function: ast.FunctionDef) -> bool:
-        given = {each.arg for each in function.args.args}
+        given = {argument.arg for argument in function.args.args}
         calls = (e for e in ast.walk(function) if isinstance(e, ast.Call) and e.args)
         called = (ast.unparse(e.func) for e in calls if ast.unparse(e.args[0]) in given)
-        return any(each.partition(".")[0] in given for each in changed(function)) or any(
-            each.rpartition(".")[2] in commands for each in called
+        return any(name.partition(".")[0] in given for name in changed(function)) or any(
+            name.rpartition(".")[2] in commands for name in called
         )
 
     commands: set[str] = set()
-    while more := {each.name for each in functions if changes_an_argument(each)} - commands:
+    while (
+        more := {function.name for function in functions if changes_an_argument(function)}
+        - commands
+    ):
         commands |= more
     assert {"advance", "weigh"} <= commands
     assert not [e for e in commands if re.match(r"_?(is|ha[sd]|may|can|needs|lacks|looks)(_|$)", e)]

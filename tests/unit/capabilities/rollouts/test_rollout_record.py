@@ -24,16 +24,19 @@ from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 
 SAMPLES = Path(__file__).parents[3] / "formats/rollouts.jsonl"
 LINES = [*map(json.loads, SAMPLES.read_text().splitlines())]
-WITH_VIEWS = [each for each in LINES if "view" in each]
+WITH_VIEWS = [line for line in LINES if "view" in line]
 WELL, FAILING = Calls(500, 0, {20.0: 500}), Calls(500, 400, {20.0: 500})
 WAITS_OF_0_8_0 = [
-    *((each, "") for each in ("", "approval", "instances", "calls", "doubt", "time", "winner")),
+    *((cause, "") for cause in ("", "approval", "instances", "calls", "doubt", "time", "winner")),
     *(("callers", "web at a:1"), ("cohort", "a:1"), ("counts", "gaps everywhere")),
     *(("doubt", "GET /cart"), ("calls", "alarm-pending a b"), ("calls", "alarm-unread web/a")),
-    *(("calls", each) for each in ("critical", "gaps", "warming", "unfollowed", "readers", "both")),
-    *(("calls", f"caller-{each}") for each in ("counts", "doubt", "recovery", "again")),
-    *(("calls", each) for each in ("recovery", "unrecovered", "harmed-again")),
-    *(("calls", each) for each in ("ejected", "idle", "nothing")),
+    *(
+        ("calls", cause)
+        for cause in ("critical", "gaps", "warming", "unfollowed", "readers", "both")
+    ),
+    *(("calls", f"caller-{cause}") for cause in ("counts", "doubt", "recovery", "again")),
+    *(("calls", cause) for cause in ("recovery", "unrecovered", "harmed-again")),
+    *(("calls", cause) for cause in ("ejected", "idle", "nothing")),
 ]
 
 
@@ -42,10 +45,10 @@ def opened(line: Any) -> Rollout:
 
 
 def of_format(name: str) -> list[Any]:
-    return [each for each in LINES if each["format"] == name and "view" not in each]
+    return [line for line in LINES if line["format"] == name and "view" not in line]
 
 
-FORMATS = sorted({each["format"] for each in LINES})
+FORMATS = sorted({line["format"] for line in LINES})
 
 
 @pytest.mark.parametrize("name", FORMATS)
@@ -98,8 +101,8 @@ def test_the_record_has_a_place_for_every_field_of_the_state() -> None:
 def test_a_rollout_of_an_earlier_release_is_judged_to_its_end(
     name: str, calls: Calls, end: str
 ) -> None:
-    before = [Interval(each, Calls(), WELL) for each in range(900_000, 1_000_000, 10_000)]
-    running = [each for each in map(opened, of_format(name)) if not each.is_decided]
+    before = [Interval(index, Calls(), WELL) for index in range(900_000, 1_000_000, 10_000)]
+    running = [loaded for loaded in map(opened, of_format(name)) if not loaded.is_decided]
     assert len(running) >= 7
     for rollout in running:
         counts, old = [], 0 if rollout.is_alone else 2
@@ -117,9 +120,9 @@ def test_a_rollout_of_an_earlier_release_is_judged_to_its_end(
 
 
 def test_each_stored_wait_has_a_kind_of_its_own_and_is_stored_again_as_it_was() -> None:
-    waits = [Wait.parse(*each) for each in WAITS_OF_0_8_0]
-    assert [(each.kind.category, each.detail) for each in waits] == WAITS_OF_0_8_0
-    assert len({each.kind for each in waits}) == len(waits)
+    waits = [Wait.parse(*wait) for wait in WAITS_OF_0_8_0]
+    assert [(wait.kind.category, wait.detail) for wait in waits] == WAITS_OF_0_8_0
+    assert len({wait.kind for wait in waits}) == len(waits)
 
 
 @pytest.mark.parametrize("kind", WaitKind)

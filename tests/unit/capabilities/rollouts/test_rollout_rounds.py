@@ -40,7 +40,7 @@ def stored(rollout: Rollout) -> Any:
 def play_round(walk: Walk, record: Any) -> Any:
     """Run one round, check its effects, and return the record that is stored afterwards."""
     rollout = state_of(RolloutRecord.model_validate(record))
-    items = (ItemVersions(*walk.items.get(each, ())) for each in (ROUTE, "orders.yaml"))
+    items = (ItemVersions(*walk.items.get(name, ())) for name in (ROUTE, "orders.yaml"))
     round_ = Round(rollout, RoundInput(walk.instances, *items), walk.now_ms)
     if not round_.is_idle:
         seen = walk.seen(record, caller_blame.counted_through_ms(rollout))
@@ -52,15 +52,15 @@ def play_round(walk: Walk, record: Any) -> Any:
         sides = steering.sides_of(rollout, walk.instances)
         round_.advance(Seen(walk.now_ms, *map(len, sides), **seen))
     effects, after = round_.finish(""), stored(rollout)
-    changes = [each for each in effects if not isinstance(each, Effect)]
+    changes = [mark for mark in effects if not isinstance(mark, Effect)]
     awaits_rule = round_.is_idle and changes and "takeover" in record.keys() - after.keys()
     assert (Effect.STORE in effects) == (after != record and not awaits_rule)
     assert not changes or effects[0] in (Effect.STORE, Effect.CONFIRM)
-    for each in changes:
-        if isinstance(each, Publish):
-            walk.publish(*each)
+    for mark in changes:
+        if isinstance(mark, Publish):
+            walk.publish(*mark)
         else:
-            walk.mark(each)
+            walk.mark(mark)
     return after if Effect.STORE in effects else record
 
 
@@ -95,7 +95,7 @@ def test_the_machine_makes_every_transition_of_the_table_and_no_other(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     made, fits = set(), Transition.fits
-    monkeypatch.setattr(Transition, "fits", lambda how, it: made.add(how) or fits(how, it))
+    monkeypatch.setattr(Transition, "fits", lambda how, value: made.add(how) or fits(how, value))
     for seed in range(60):
         play(seed, monkeypatch)
     assert made == {*Transition}
@@ -137,7 +137,9 @@ def test_the_arrows_of_the_manuals_diagram_are_transitions_of_the_table(language
         arrows |= {*product(inner if source == frame else [source], [target])}
         arrows |= {(target, source)} if is_two_way else set()
     assert picture.count('class="line') == len(re.findall(line, picture))
-    edges = {each: {*product(each.sources, [each.target])} for each in Transition}
+    edges = {
+        transition: {*product(transition.sources, [transition.target])} for transition in Transition
+    }
     assert arrows <= set().union(*edges.values())
-    left_out = {each.name for each, own in edges.items() if not own & arrows}
+    left_out = {transition.name for transition, own in edges.items() if not own & arrows}
     assert left_out == {"PROPOSE", "DISCARD", "ACCEPT_ALARM", "WATCH_ALONE", "LOOK_AGAIN", "REJOIN"}

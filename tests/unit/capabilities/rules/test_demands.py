@@ -162,7 +162,7 @@ def test_no_accepted_entry_changes_who_serves_a_request(
 
     def server(documents: list[RuleDocument], host: str, request: PlainRequest) -> str:
         tried: list[EntryRule] = entries_at(host, RuleSet.of(documents, 0).entries)
-        return next((each.forward for each in tried if compile_match(each.match)(request)), "")
+        return next((entry.forward for entry in tried if compile_match(entry.match)(request)), "")
 
     rival, new = document("pay", *theirs), document("shop", *ours)
     before = [] if stored is None else [document("shop", *stored)]
@@ -175,9 +175,9 @@ def test_no_accepted_entry_changes_who_serves_a_request(
 
 def needed(text: str, stored: str = "", rival: str = "") -> list[str]:
     """Return the first right of each demand."""
-    others, before = ([check_text(each).document] if each else [] for each in (rival, stored))
+    others, before = ([check_text(source).document] if source else [] for source in (rival, stored))
     found = demands_of(ITEM, check_text(text).document, before, {RIVAL: others})
-    return [f"{each.rights[0][0]} {each.rights[0][1].service}" for each in found]
+    return [f"{demand.rights[0][0]} {demand.rights[0][1].service}" for demand in found]
 
 
 def test_an_entry_for_a_url_needs_a_right_that_no_team_has() -> None:
@@ -190,7 +190,7 @@ def test_an_entry_with_weights_needs_the_right_to_each_side() -> None:
     """Also to one without a share, so that the refusal does not come in the midst of a change."""
     sides = "[{to: shop, weight: 1}, {to: pay, weight: 0}, {to: 'http://a.test', weight: 1}]"
     assert needed(f"{{kind: entry, service: gateway, rules: [{{forward: {sides}}}]}}") == [
-        f"config-publish @{each}/ssg-rules.entry.yaml" for each in ("shop", "pay", "ssg-all")
+        f"config-publish @{service}/ssg-rules.entry.yaml" for service in ("shop", "pay", "ssg-all")
     ]
 
 

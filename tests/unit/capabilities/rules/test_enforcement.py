@@ -52,18 +52,18 @@ def status(kind: str, rule: str, **fields: Any) -> RuleStatus:
     callers, readers = fields.pop("callers", []), fields.pop("readers", {})
     fields = {"instances": [A], "followers": callers, "subscribers": callers} | fields
     fields.setdefault("resources", {"orders": {"/orders": 0}})
-    reports = {document.title: {each.session_id: each for each in fields["followers"]}}
+    reports = {document.title: {follower.session_id: follower for follower in fields["followers"]}}
     evidence = ServiceEvidence(
         service="orders", rules=RuleSet.of([document], 0), reports=reports, **fields
     )
     wanted = sentinel_items(document.rules, evidence)
-    evidence = replace(evidence, readers={each: readers.get(each, []) for each in wanted})
+    evidence = replace(evidence, readers={name: readers.get(name, []) for name in wanted})
     return RuleStatus.of("r", process_statuses(document.rules[0], document, evidence))
 
 
 def outcome(kind: str, rule: str, **fields: Any) -> str:
     found = status(kind, rule, **fields)
-    return " ".join((found.status, *(each.cause for each in found.shortfalls)))
+    return " ".join((found.status, *(shortfall.cause for shortfall in found.shortfalls)))
 
 
 @pytest.mark.parametrize(
@@ -139,10 +139,10 @@ def test_an_entrance_needs_a_process_that_sees_the_request(
         rules=RuleSet.of([lane], 0),
         instances=[A],
         followers=followers,
-        reports={lane.title: {each.session_id: each for each in followers}},
+        reports={lane.title: {follower.session_id: follower for follower in followers}},
     )
     found = RuleStatus.of("r", process_statuses(lane.rules[0], lane, evidence))
-    assert " ".join(each.cause for each in found.shortfalls) == expected
+    assert " ".join(shortfall.cause for shortfall in found.shortfalls) == expected
     assert bool(found.enforcing) == (not expected)
 
 
@@ -175,7 +175,9 @@ def test_a_proxied_caller_is_blamed_only_for_its_own_entrance_and_never_confirms
         subscribers=callers,
     )
     found = RuleStatus.of("r", process_statuses(lane.rules[0], lane, evidence))
-    assert " ".join((found.status, *(each.cause for each in found.shortfalls))) == expected
+    assert (
+        " ".join((found.status, *(shortfall.cause for shortfall in found.shortfalls))) == expected
+    )
 
 
 def test_a_grpc_caller_never_confirms_a_rule_that_matches_a_lane() -> None:
@@ -287,7 +289,7 @@ def test_each_java_instance_needs_a_data_source(
     readers: list[Subscriber] | None, expected: str
 ) -> None:
     """A reader counts only if it has the present content of the computed item."""
-    instances = [replace(each, metadata=SPRING) for each in (A, B)]
+    instances = [replace(instance, metadata=SPRING) for instance in (A, B)]
     given = {"readers": {"orders-flow-rules": readers}, "versions": {"orders.limit": 1}}
     assert outcome(*PATH_LIMIT, instances=instances, **given) == expected
 
@@ -336,7 +338,7 @@ def test_callers_that_cannot_be_listed_or_named_are_never_green() -> None:
 @pytest.mark.parametrize("cause", CAUSES)
 def test_each_cause_has_both_languages(cause: str) -> None:
     """Both give a reason, and a remedy if either does."""
-    english, chinese = (Shortfall(cause, (), "X").said(each) for each in ("en", "zh"))
+    english, chinese = (Shortfall(cause, (), "X").said(language) for language in ("en", "zh"))
     assert [*map(bool, english)] == [*map(bool, chinese)]
     assert ("X" in "".join(english).split()) <= ("X" in "".join(chinese))
 
@@ -434,7 +436,7 @@ def test_a_lane_says_where_it_ends_at_dubbo(starter: str, stated: list[str], cau
         subscribers=[client("web (Nacos)", port="nacos")],
         reports={lane.title: {follower.session_id: follower}},
     )
-    assert [each.cause for each in process_statuses(lane.rules[0], lane, evidence)] == [cause]
+    assert [process.cause for process in process_statuses(lane.rules[0], lane, evidence)] == [cause]
 
 
 _FULL = (*KINDS, "timeouts", "retries", "full", "serves-http")

@@ -135,7 +135,7 @@ def test_an_open_entry_that_reaches_a_guarded_path_is_named(opened: str, way: st
     guarded = "{match: {path: /api/admin/*}, forward: shop, strip: /api, auth: keys}"
     document = check_text(f"{HEAD}rules: [{guarded}, {opened}]").document
     found = [hazard.message for hazard in open_entries(RuleSet.of([document], 0).entries)]
-    assert [way in each for each in found] == [True] * bool(way)
+    assert [way in warning for warning in found] == [True] * bool(way)
 
 
 @pytest.mark.parametrize("narrowing", ["until: 2099-01-01", "match: {headers: {x-version: 2}}"])
@@ -151,7 +151,7 @@ def test_a_guard_for_one_host_does_not_cover_another() -> None:
         "hosts: a.test\nrules: [{match: {path: /pub/*}, forward: s}, {forward: s, auth: keys}]",
         "part: rest\nrules: [{forward: s}]",
     ]
-    entries = RuleSet.of((check_text(HEAD + each).document for each in parts), 0).entries
+    entries = RuleSet.of((check_text(HEAD + part).document for part in parts), 0).entries
     assert [hazard.rule.id for hazard in open_entries(entries)] == ["gateway.entry.rest#1"]
 
 
@@ -180,4 +180,4 @@ def test_a_guarded_prefix_whose_root_stays_open_is_named(entries: str, is_open: 
     """Regression: `/admin/*` left `/admin` to a later catch-all entry without a warning."""
     document = check_text(f"{HEAD}rules: [{entries}, {{forward: s}}]").document
     found = [hazard.message for hazard in open_entries(RuleSet.of([document], 0).entries)]
-    assert ["guards only /admin/*" in each for each in found] == [True] * is_open
+    assert ["guards only /admin/*" in warning for warning in found] == [True] * is_open

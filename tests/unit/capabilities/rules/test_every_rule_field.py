@@ -76,7 +76,7 @@ entry:
 - {{redirect: {{to: "/b?c=d#e", status: 308, keep-query: false, scheme: https, port: 9}}}}
 - {{{ANSWER}}}
 """
-RULES = [(kind, each) for kind, rules in read_yaml(SAMPLES)[0].data().items() for each in rules]
+RULES = [(kind, rule) for kind, rules in read_yaml(SAMPLES)[0].data().items() for rule in rules]
 
 
 def parsed(kind: str, rule: forms.Plain) -> model.Rule:
@@ -86,8 +86,8 @@ def parsed(kind: str, rule: forms.Plain) -> model.Rule:
 
 def sent(kind: str, rule: forms.Plain) -> dict[str, str]:
     """Return what a browser sends for a form: it drops line breaks, empty texts and clear boxes."""
-    texts = {each.name: re.sub("[\r\n]", "", forms.shown(each, rule)) for each in FORMS[kind]}
-    return {name: each for name, each in texts.items() if each not in ("", "false")}
+    texts = {field.name: re.sub("[\r\n]", "", forms.shown(field, rule)) for field in FORMS[kind]}
+    return {name: text for name, text in texts.items() if text not in ("", "false")}
 
 
 def leaves(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:
@@ -95,8 +95,8 @@ def leaves(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, 
         yield from leaves(value[0], path)
         yield ("further entrances",), value[1:]
     elif isinstance(value, dict) and value:
-        for name, each in value.items():
-            yield from leaves(each, (*path, name))
+        for name, element in value.items():
+            yield from leaves(element, (*path, name))
     else:
         yield path, value
 
@@ -106,12 +106,12 @@ def test_a_form_changes_only_the_field_that_was_edited(kind: str, rule: forms.Pl
     """An untouched form changes nothing; changing or clearing one field keeps all the others."""
 
     def others(data: forms.Plain, field: RuleField) -> dict[tuple[str, ...], Any]:
-        own = tuple(each for each in field.path if isinstance(each, str))
+        own = tuple(step for step in field.path if isinstance(step, str))
         paths = [("to",), ("split",)] if field.type == "split" else [own]
         # An empty parent, such as `retry: {}`, gives way to the new field.
         return {
-            path: each
-            for path, each in leaves(data)
+            path: value
+            for path, value in leaves(data)
             if not any(path[: len(e)] == e or e[: len(path)] == path for e in paths)
         }
 
@@ -125,9 +125,13 @@ def test_a_form_changes_only_the_field_that_was_edited(kind: str, rule: forms.Pl
                     {**e, "auth": {"keys": {}}} if e.get("auth") == "keys" else e
                     for e in (after, rule)
                 )
-                assert len({repr(sorted(others(each, field).items())) for each in expanded}) == 1
+                assert (
+                    len({repr(sorted(others(variant, field).items())) for variant in expanded}) == 1
+                )
                 changed |= {field} if after != rule else set()
-    assert changed == {each for each in FORMS[kind] if not forms.is_locked(each, rule)}
+    assert changed == {
+        rule_field for rule_field in FORMS[kind] if not forms.is_locked(rule_field, rule)
+    }
 
 
 def test_a_form_names_what_it_does_not_show() -> None:
@@ -144,10 +148,10 @@ def test_a_form_names_what_it_does_not_show() -> None:
 
 @pytest.mark.parametrize(("kind", "rule"), RULES)
 def test_every_rule_has_a_sentence_and_labels(kind: str, rule: forms.Plain) -> None:
-    english, chinese = (sentence(parsed(kind, rule), each) for each in ("en", "zh"))
+    english, chinese = (sentence(parsed(kind, rule), language) for language in ("en", "zh"))
     assert english.isascii()
     assert not re.search(r"\b(the|with|and|for|when|to)\b", chinese)
-    assert {f"rules_field_{kind}_{each.name}" for each in FORMS[kind]} <= TEXTS.keys()
+    assert {f"rules_field_{kind}_{field.name}" for field in FORMS[kind]} <= TEXTS.keys()
     assert METRIC_WORDS.keys() == METRICS.keys()
     forms.not_shown(FORMS[kind], rule)
 
@@ -231,5 +235,5 @@ def test_a_new_entry_joins_the_document_with_its_hosts(hosts: object, part: str)
     """It never takes the hosts of other entries, and never changes them."""
     main = DocumentName("gateway", "entry")
     parts = {"": ["a.test"], "bc": ["b.test", "c.test"], "d-test": ["d.test"]}
-    present = {main._replace(part=name): each for name, each in parts.items()}
+    present = {main._replace(part=name): lines for name, lines in parts.items()}
     assert placing.document_for(main, hosts, present).part == part

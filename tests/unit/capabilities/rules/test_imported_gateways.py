@@ -23,12 +23,12 @@ REST = "- {id: rest, uri: 'lb://web', predicates: ['Path=/**']}\n"
 
 class Imported:
     def __init__(self, *texts: str, tool: Any = spring_cloud_gateway, **options: Any) -> None:
-        files = {str(number): each for number, each in enumerate(texts)}
+        files = {str(number): text for number, text in enumerate(texts)}
         options = {"is_public": True} | options
         found = convert(partial(tool.carry_over, **options), files, "", values_in=tool.values_in)
         self.notes = "\n".join(found.notes)
         pieces = split_documents(found.text) if found.rules else ()
-        self.documents = [check_text(each).document for _, each in pieces]
+        self.documents = [check_text(document_text).document for _, document_text in pieces]
         self.entries = rules_for("gateway", self.documents, 0).entries
 
     def way(self, path: str, host: str = "a.test", **more: Any) -> str:
@@ -80,14 +80,17 @@ class Imported:
 )
 def test_paths_keep_their_meaning(pattern: str, filters: list[str], ways: dict[str, str]) -> None:
     """Properties and YAML give the same entries."""
-    quoted = ", ".join(f"'{each}'" for each in filters)
+    quoted = ", ".join(f"'{definition}'" for definition in filters)
     as_yaml = f"{ROUTES}- {{uri: 'lb://s', predicates: ['Path={pattern}'], filters: [{quoted}]}}"
     settings = ["uri=lb://s", f"predicates[0]=Path={pattern}"]
     settings += [f"filters[{n}]={e}".replace("\\", "\\\\") for n, e in enumerate(filters)]
     prefix = "spring.cloud.gateway.server.webflux.routes[0]."
     imported = Imported(as_yaml)
     assert {path: imported.way(path) for path in ways} == ways
-    assert Imported("\n".join(prefix + each for each in settings)).documents == imported.documents
+    assert (
+        Imported("\n".join(prefix + setting for setting in settings)).documents
+        == imported.documents
+    )
 
 
 @pytest.mark.parametrize(
@@ -200,7 +203,7 @@ def test_a_time_out_is_not_doubled_by_a_retry() -> None:
 - {{uri: "lb://t", predicates: [Path=/b], filters: ["Retry=2,NOT_FOUND,PUT,10ms,50ms,2,false"]}}
 - {{uri: "https://u.test/ignored", predicates: [Path=/c]}}
 spring.cloud.gateway.httpclient.response-timeout: PT1M30S""")
-    [plain], [retried] = (rules_for(each, imported.documents, 0).calls for each in "st")
+    [plain], [retried] = (rules_for(service, imported.documents, 0).calls for service in "st")
     assert (plain.attempt_timeout_s, {*plain.retry.on}) == (90, {"connect", "refused"})
     assert (retried.attempt_timeout_s, retried.retry.attempts) == (90, 3)
     assert (imported.way("/c"), imported.entries[2].timeout_s) == ("https://u.test/c", 90)
@@ -269,7 +272,7 @@ def test_a_group_of_weights_becomes_one_entry() -> None:
 - {{uri: "lb://c", predicates: [Path=/a, "Weight=g, 0"]}}
 """
     [entry] = Imported(text).entries
-    assert [(each.forward, each.weight) for each in entry.sides] == [("a", 8), ("b", 2)]
+    assert [(side.forward, side.weight) for side in entry.sides] == [("a", 8), ("b", 2)]
     mixed = Imported(text + "- {uri: 'lb://d', predicates: [Path=/d, 'Weight=g, 1']}")
     assert (mixed.entries, "differ in more than" in mixed.notes) == ((), True)
 
@@ -307,7 +310,7 @@ spring.cloud.gateway.routes:
 """)
     ways = {"/gw/a/1": "mine/gw/a/1", "/gw/c": "web/gw/c", "/a/1": "404"}
     assert {path: imported.way(path) for path in ways} == ways
-    assert [bool(each.cors) for each in imported.entries] == [True, False]
+    assert [bool(entry.cors) for entry in imported.entries] == [True, False]
     assert "SetRequestHeader: it has a placeholder" in imported.notes
 
 
@@ -331,8 +334,8 @@ zuul:
     )
     ways = {"/gw/a/1": "a/1", "/gw/c": "http://c.test/c", "/gw/c/": "404", "/a/1": "404"}
     assert {path: imported.way(path) for path in ways} == ways
-    calls = [rules_for(each, imported.documents, 0).calls[0] for each in "ab"]
-    assert [each.attempt_timeout_s for each in calls] == [3, 0.8]
+    calls = [rules_for(service, imported.documents, 0).calls[0] for service in "ab"]
+    assert [call.attempt_timeout_s for call in calls] == [3, 0.8]
     assert [(e.rewrites_back, e.timeout_s or 0) for e in imported.entries] == [
         (True, 0),
         (False, 0),
@@ -371,7 +374,7 @@ zuul:
     }
     assert {path: imported.way(path) for path in ways} == ways
     entries = rules_for("gateway", imported.documents, 0).entries
-    removed = {each.forward: each.request_headers.remove for each in entries}
+    removed = {entry.forward: entry.request_headers.remove for entry in entries}
     assert (removed["users"], removed["shop"]) == (("cookie", "set-cookie", "authorization"), ())
     assert rules_for("shop", imported.documents, 0).calls[0].attempt_timeout_s == 1.5
     assert "without a route" in imported.notes

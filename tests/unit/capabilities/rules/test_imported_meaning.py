@@ -24,7 +24,9 @@ def documents(found: Converted) -> list[RuleDocument]:
 
 
 def rules(found: Converted, kind: str) -> list[Any]:
-    return [rule for each in documents(found) if each.kind == kind for rule in each.rules]
+    return [
+        rule for document in documents(found) if document.kind == kind for rule in document.rules
+    ]
 
 
 def says(found: Converted, words: str) -> bool:
@@ -50,7 +52,7 @@ def policy(traffic: str, head: str = "name: stock", host: str = "stock") -> str:
 
 
 def from_istio(*resources: str, namespace: str = "") -> Converted:
-    text = "".join(f"---\n{each}\n" for each in resources)
+    text = "".join(f"---\n{manifest}\n" for manifest in resources)
     return convert(istio.carry_over, {"file": text}, "", namespace)
 
 
@@ -58,7 +60,7 @@ def test_namespaces_are_not_merged() -> None:
     """Services of one name are left out until a namespace is chosen."""
     both = [routed(f"{TO}, timeout: {s}s", f"namespace: {n}") for n, s in (("dev", 1), ("prod", 2))]
     assert (from_istio(*both).rules, says(from_istio(*both), "--namespace")) == (0, True)
-    assert [each.timeout_s for each in rules(from_istio(*both, namespace="prod"), "call")] == [2]
+    assert [rule.timeout_s for rule in rules(from_istio(*both, namespace="prod"), "call")] == [2]
 
 
 @pytest.mark.parametrize(
@@ -151,8 +153,8 @@ def test_istios_matches() -> None:
     """Braces are text, the expression `*` is presence, and a missing last route is noted."""
     match = "match: [{uri: {prefix: '/a/{id}/'}, headers: {x: {regex: '*'}}}]"
     [route] = rules(found := from_istio(routed(f"{match}, {TO}")), "route")
-    requests = [PlainRequest(path=each, headers={"x": ""}) for each in ("/a/{id}/b", "/a/7/b")]
-    assert [holds(route.match, each) for each in requests] == [True, False]
+    requests = [PlainRequest(path=path, headers={"x": ""}) for path in ("/a/{id}/b", "/a/7/b")]
+    assert [holds(route.match, request) for request in requests] == [True, False]
     assert says(found, "404")
 
 
@@ -175,7 +177,7 @@ def test_a_service_entry_makes_an_outside_host() -> None:
 
 
 def from_sentinel(*listed: str, service: str = "shop") -> Converted:
-    text = json.dumps([yaml.safe_load(f"{{{each}}}") for each in listed])
+    text = json.dumps([yaml.safe_load(f"{{{fields}}}") for fields in listed])
     return convert(sentinel.carry_over, {"file": text}, service)
 
 
@@ -213,8 +215,8 @@ def test_what_sentinel_closes_is_closed_at_the_service(rule: str) -> None:
 )
 def test_origins_that_are_addresses_match_addresses(listed: list[str], matching: list[str]) -> None:
     """Regression: they were compared with the caller's name, so the wrong clients were refused."""
-    found = from_sentinel(*(f"app: shop, resource: /a, {each}" for each in listed))
-    clients = {each: PlainRequest(path="/a", ip=each) for each in ("10.0.0.7", "10.0.0.9", "::9")}
+    found = from_sentinel(*(f"app: shop, resource: /a, {fields}" for fields in listed))
+    clients = {ip: PlainRequest(path="/a", ip=ip) for ip in ("10.0.0.7", "10.0.0.9", "::9")}
     clients["web"] = PlainRequest(path="/a", ip="10.0.0.1", keys={"origin": "web"})
     match = rules(found, "limit")[0].match
     assert [name for name, request in clients.items() if holds(match, request)] == matching
@@ -234,8 +236,8 @@ def test_origins_that_are_addresses_match_addresses(listed: list[str], matching:
 def test_springs_resources(name: str, fitting: list[str], others: list[str]) -> None:
     """Routes keep their wildcards, and a host without a path stands for all of its paths."""
     [limit] = rules(from_sentinel(f"resource: '{name}', count: 5"), "limit")
-    requests = [PlainRequest(method="GET", caller="shop", path=each) for each in fitting + others]
-    assert [each.path for each in requests if holds(limit.match, each)] == fitting
+    requests = [PlainRequest(method="GET", caller="shop", path=path) for path in fitting + others]
+    assert [request.path for request in requests if holds(limit.match, request)] == fitting
 
 
 @pytest.mark.parametrize(
@@ -259,7 +261,7 @@ def test_a_resource_returns_to_sentinel_unchanged_or_not_at_all(name: str, is_se
     [document] = documents(from_sentinel(*(f"resource: '{name}', count: {n}" for n in (5, 6))))
     ruled = RuleSet.of([document], 0)
     served = serving.render("shop", "flow", ruled, [serving.Callee(document.service, ruled)])
-    assert [each["resource"] for each in json.loads(served or "[]")] == [name] * 2 * is_served
+    assert [rule["resource"] for rule in json.loads(served or "[]")] == [name] * 2 * is_served
     assert bool(left_out([document], 0)) != is_served
 
 
@@ -275,7 +277,7 @@ def test_resources_that_a_program_may_lack_are_named() -> None:
 def test_a_name_in_the_code_becomes_a_guarded_block() -> None:
     """A dot does not make it an RPC interface."""
     found = from_sentinel("resource: order.create, count: 5")
-    assert [each.title for each in documents(found)] == ["order.create.limit.shop"]
+    assert [document.title for document in documents(found)] == ["order.create.limit.shop"]
     assert says(found, 'ssgovern.guard("order.create")')
 
 
@@ -307,7 +309,7 @@ def test_other_callers_are_those_without_a_flow_rule_of_that_app() -> None:
         "app: a, resource: /x, strategy: 1, limitApp: cron",
         "app: b, resource: /x, count: 1, limitApp: batch",
     )
-    assert [each.service for each in documents(found)] == ["a", "b"]
+    assert [document.service for document in documents(found)] == ["a", "b"]
     assert rules(found, "limit")[0].match.keys == (("origin", ("*", "!web")),)
     assert rules(found, "limit")[0].by == ("key:origin",)
     assert says(found, "LimitKey bean called origin")
@@ -360,16 +362,18 @@ def test_sentinel_receives_imported_keys_as_they_were() -> None:
 
 
 def from_polaris(*listed: str, namespace: str = "") -> Converted:
-    text = json.dumps([yaml.safe_load(f"{{{each}}}") for each in listed])
+    text = json.dumps([yaml.safe_load(f"{{{fields}}}") for fields in listed])
     return convert(polaris.carry_over, {"file": text}, "", namespace)
 
 
 def test_polaris_namespaces_are_found_at_any_depth() -> None:
     """Routes name them only in their destinations."""
     route = "enable: true, routing_config: {destinations: [{namespace: N, service: N}]}"
-    both = [route.replace("N", each) for each in ("dev", "prod")]
+    both = [route.replace("N", namespace) for namespace in ("dev", "prod")]
     assert says(from_polaris(*both), "dev, prod are merged")
-    assert [each.service for each in documents(from_polaris(*both, namespace="dev"))] == ["dev"]
+    assert [document.service for document in documents(from_polaris(*both, namespace="dev"))] == [
+        "dev"
+    ]
 
 
 def test_polaris_limits() -> None:
@@ -402,7 +406,7 @@ def _with_routes(*listed: str) -> Converted:
 - {id: b, uri: 'lb:ws://pay'}
 - {id: fixed, uri: 'http://10.0.0.1'}
 """
-    flow = json.dumps([yaml.safe_load(f"{{{each}}}") for each in listed])
+    flow = json.dumps([yaml.safe_load(f"{{{fields}}}") for fields in listed])
     return convert(sentinel.carry_over, {"flow": flow, "routes": routes}, "edge")
 
 
@@ -431,12 +435,12 @@ def test_each_application_has_its_own_documents_for_a_callee() -> None:
     breaker = "timeWindow: 5, grade: 1, count: 0.5"
     callers = "auth", "Auth", "订单", "a" * 40, "a" * 41
     called = f"resource: 'GET:http://shop/users', {breaker}"
-    imported = [from_sentinel(called, service=each) for each in callers]
+    imported = [from_sentinel(called, service=caller) for caller in callers]
     own = from_sentinel(f"resource: /users, {breaker}")
-    found = [each for one in (own, *imported) for each in documents(one)]
-    assert [each.title for each in found[:2]] == ["shop.breaker", "shop.breaker.auth"]
-    assert len({each.title for each in found}) == 6
+    found = [document for converted in (own, *imported) for document in documents(converted)]
+    assert [document.title for document in found[:2]] == ["shop.breaker", "shop.breaker.auth"]
+    assert len({document.title for document in found}) == 6
     breakers = RuleSet.of(found, 0).breakers
-    assert [bool(each.match.caller) for each in breakers] == [True] * 5 + [False]
-    assert all(each.failure.marked for each in breakers)
+    assert [bool(rule.match.caller) for rule in breakers] == [True] * 5 + [False]
+    assert all(rule.failure.marked for rule in breakers)
     assert says(own, "a 4xx or a business exception does not count")

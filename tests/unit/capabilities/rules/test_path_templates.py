@@ -46,7 +46,7 @@ def fits(match: Match, path: str) -> bool:
 def test_what_a_template_fits(patterns: str, fitting: list[str], others: list[str]) -> None:
     """`{name}` is some text within a segment, and `{name:path}` is any text."""
     match = limit(f"{{path: {patterns}}}").rules[0].match
-    assert [each for each in fitting + others if fits(match, each)] == fitting
+    assert [path for path in fitting + others if fits(match, path)] == fitting
 
 
 def test_braces_are_plain_text_outside_paths() -> None:
@@ -74,8 +74,10 @@ def test_a_template_hides_exactly_the_paths_that_it_fits() -> None:
     """`covers` is never refuted by a path, and finds the usual mistakes of order."""
     patterns = ["/a/{x}", "/a/{y}", "/a/b", "/a/*", "/a/{x:path}", "/{x}/b", "/a/{x}/*", "*/{x}"]
     patterns += ["/a/b{x}", "*b", "/{x:path}/b", "!/a/{x}", "!/a/*", "!/a/b", "~/a/.+"]
-    paths = ["/" + "".join(each) for size in range(6) for each in product("ab/", repeat=size)]
-    fitting = {p: {each for each in paths if fits(Match(path=(p,)), each)} for p in patterns}
+    paths = [
+        "/" + "".join(characters) for size in range(6) for characters in product("ab/", repeat=size)
+    ]
+    fitting = {p: {path for path in paths if fits(Match(path=(p,)), path)} for p in patterns}
     found = {
         (a, b) for a in patterns for b in patterns if covers(Match(path=(a,)), Match(path=(b,)))
     }
@@ -96,7 +98,7 @@ def test_the_pattern_that_matched() -> None:
         "[{method: PUT, path: '/*'}, {path: [/a, '/b/{id}', '/b/*']}, {rpc: 'x.Y/*'}, {}]"
     )
     matched = compile_matched_pattern(limit(f"{{path: '!/c', any: {alternatives}}}").rules[0].match)
-    requests = [PlainRequest(path=each) for each in ("/a", "/b/7", "/b/7/8", "/d")]
+    requests = [PlainRequest(path=path) for path in ("/a", "/b/7", "/b/7/8", "/d")]
     requests.append(PlainRequest(path="/x.Y/Z", rpc="x.Y/Z"))
     assert [*map(matched, requests)] == ["/a", "/b/{id}", "/b/*", None, "x.Y/*"]
 
@@ -118,18 +120,18 @@ def test_older_clients_cannot_misread_a_template(text: str) -> None:
 
 def test_braces_that_an_older_node_compiled_stay_plain_text() -> None:
     """An upgrade does not make a stored rule apply to more requests."""
-    rules = [{"match": {"path": each}} for each in ("/f/{a:path}*", ["!/f/{a:path}"])]
+    rules = [{"match": {"path": path}} for path in ("/f/{a:path}*", ["!/f/{a:path}"])]
     document, _ = read_canonical(
         json.dumps({"kind": "call", "service": "a", "rules": rules}).encode()
     )
     assert document is not None
-    found = [[fits(r.match, each) for each in ("/f/x", "/f/{a:path}")] for r in document.rules]
+    found = [[fits(r.match, path) for path in ("/f/x", "/f/{a:path}")] for r in document.rules]
     assert found == [[False, True], [True, False]]
 
 
 def test_sentinel_receives_a_template_as_the_route() -> None:
     """`{name}` is how Spring spells a route; `{name:path}` is left out with a reason."""
     served = sentinel.render("a", "flow", RuleSet.of([limit("{path: '/orders/{id}'}")], 0), [])
-    assert [each["resource"] for each in json.loads(served or "")] == ["/orders/{id}"]
+    assert [rule["resource"] for rule in json.loads(served or "")] == ["/orders/{id}"]
     [left] = left_out([limit("{path: '/files/{name:path}'}")], 0)
     assert "{name:path}" in left.reason

@@ -67,8 +67,8 @@ CASES = [
 def test_each_gap_is_found(kind: str, text: str, in_envoy: str, in_grpc: str) -> None:
     found = rules_of(**{kind: f"[{{{text}}}]"})
     [rule] = getattr(found, "switches" if kind == "switch" else f"{kind}s")
-    assert [each.name for each in gaps_of(rule, "sidecar")] == in_envoy.split()
-    assert [each.name for each in gaps_of(rule, "grpc")] == in_grpc.split()
+    assert [gap.name for gap in gaps_of(rule, "sidecar")] == in_envoy.split()
+    assert [gap.name for gap in gaps_of(rule, "grpc")] == in_grpc.split()
 
 
 def test_a_report_fits_its_limit_and_the_manual_has_the_table() -> None:
@@ -77,7 +77,7 @@ def test_a_report_fits_its_limit_and_the_manual_has_the_table() -> None:
     script = runpy.run_path(str(Path(__file__).parents[4] / "scripts/rule_fields.py"))
     for path, text in script["pages"]():
         assert path.read_text("utf-8") == text, "run scripts/rule_fields.py"
-    assert all(all(each.label) for each in declared_fields().values())
+    assert all(all(field.label) for field in declared_fields().values())
 
 
 def test_a_field_that_is_only_declared_is_enforced_by_nobody(
@@ -85,7 +85,9 @@ def test_a_field_that_is_only_declared_is_enforced_by_nobody(
 ) -> None:
     monkeypatch.setitem(field_at("call", ()).fields, "hedge", Field("timeout_s", duration))
     [rule] = rules_of(call="[{hedge: 1s}]").calls
-    assert all({"hedge", "call"} & {gap.name for gap in each.gaps_in(rule)} for each in ENFORCERS)
+    assert all(
+        {"hedge", "call"} & {gap.name for gap in enforcer.gaps_in(rule)} for enforcer in ENFORCERS
+    )
 
 
 def test_check_lists_the_gaps(tmp_path: Path) -> None:
@@ -123,7 +125,10 @@ def test_publishing_names_only_the_proxies_whose_task_a_rule_is() -> None:
                     f"{{kind: limit, service: orders, rules: [{{at: {at}, rate: 1/s, wait: 1s}}]}}"
                 )
                 found = await unable_clients(RuleStore(client), check_text(text).document)
-                return {each.client.client_name: each.reason for each in found}
+                return {
+                    outdated_client.client.client_name: outdated_client.reason
+                    for outdated_client in found
+                }
 
             waits = "it cannot obey wait (a call over the limit is rejected at once)"
             assert await unable("callee") == {"inbound": waits}

@@ -54,8 +54,8 @@ def submitted(text: str, index: int = 0, **changes: str) -> str:
     """Return a document after its form was opened, changed and sent as a browser does."""
     data = as_written(check_text(text).canonical)
     fields, rules = FORMS[data["kind"]], written_rules(data)
-    texts = {each.name: forms.shown(each, rules[index]) for each in fields} | changes
-    sent = {name: each for name, each in texts.items() if each not in ("", "false")}
+    texts = {field.name: forms.shown(field, rules[index]) for field in fields} | changes
+    sent = {name: value for name, value in texts.items() if value not in ("", "false")}
     rules[index] = forms.filled(fields, rules[index], sent)
     return rewritten(text, rules[0] if data["kind"] == "lane" else data)
 
@@ -158,7 +158,7 @@ def test_an_entry_keeps_the_checks_that_its_form_does_not_change(
 @given(st.sampled_from([BLOCK, LANE, SWITCH, ENTRIES]), st.data())
 def test_any_form_is_applied_or_refused(text: str, data: st.DataObject) -> None:
     """For any input, the result keeps its comments or is a typed error."""
-    names = [each.name for each in FORMS[check_text(text).document.kind]]
+    names = [field.name for field in FORMS[check_text(text).document.kind]]
     typed = st.text('a1=,{}[]": #\n', max_size=8) | st.sampled_from(["", "NaN", "1e5", "null"])
     changes = data.draw(st.dictionaries(st.sampled_from(names), typed, max_size=3))
     with suppress(InvalidArgumentError):
@@ -185,11 +185,11 @@ def test_sliders_start_at_the_present_shares(rule: str, expected: list[Any]) -> 
     checked = check_text(f"kind: route\nservice: a\nrules: [{rule}]\n")
     data, routes = checked.source.data(), checked.document.rules
     sides = canaries.sides_of(routes[0] if rule else None, {"v1": 3, "v2": 1, "": 5})
-    assert [each[1:] for each in sides] == expected
-    texts = {each.input: str(each.weight) for each in sides}
+    assert [side[1:] for side in sides] == expected
+    texts = {side.input: str(side.weight) for side in sides}
     data["rules"] = [canaries.with_weights(data["rules"][0] if rule else {}, texts)]
     [route] = check_text(rewritten(checked.text, data)).document.rules
-    assert [each.weight for each in route.split] == [each[1] for each in expected if each[1]]
+    assert [part.weight for part in route.split] == [entry[1] for entry in expected if entry[1]]
 
 
 def test_clients_that_do_not_obey_come_first() -> None:
@@ -203,7 +203,7 @@ def test_clients_that_do_not_obey_come_first() -> None:
         return RuleFollower(client, {"a.limit": used}, "")
 
     clients = [follower(2, "limit", "shared"), follower(1, "limit", "shared"), follower(2, "limit")]
-    found = [each[1:] for each in follower_rows(clients, [stored])]
+    found = [row[1:] for row in follower_rows(clients, [stored])]
     assert found == [([], ["shared"]), (["a.limit"], []), ([], [])]
 
 
@@ -219,7 +219,7 @@ def test_an_entry_has_its_weights_in_one_field() -> None:
     rule = forms.filled(fields, {"forward": "a"}, {"forward": typed, "size": "1MB", "on": "true"})
     sides = [{"to": "a", "weight": 90}, {"to": "https://b.test/v1", "weight": 10}]
     assert rule == {"forward": sides, "max-body": "1MB"}
-    assert typed in [forms.shown(each, rule) for each in fields]
+    assert typed in [forms.shown(field, rule) for field in fields]
     with pytest.raises(InvalidArgumentError, match="write name=weight"):
         forms.filled(fields, rule, {"forward": "a=90, b"})
 

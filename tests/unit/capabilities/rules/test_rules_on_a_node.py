@@ -151,7 +151,9 @@ def test_trials_and_the_disk() -> None:
 
 
 def routed_by(target: CallTarget) -> tuple[list[str], list[int]]:
-    return [rule.name for rule in target.rules.routes], [each.port for each in target.instances]
+    return [rule.name for rule in target.rules.routes], [
+        instance.port for instance in target.instances
+    ]
 
 
 def delay_pushes(monkeypatch: pytest.MonkeyPatch, name: str) -> Callable[[], None]:
@@ -281,7 +283,7 @@ def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> 
             await asyncio.sleep(1.0)
             store = RuleStore(admin)
             unable = await unable_clients(store, check_text(route("mirror: {to: {v: 2}}")).document)
-            assert [(each.client.client_name, each.reason) for each in unable] == [
+            assert [(client.client.client_name, client.reason) for client in unable] == [
                 ("old", "it does not know mirror"),
                 ("plain", "it follows the service, but no rules"),
             ]
@@ -289,7 +291,7 @@ def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> 
             assert await unable_clients(store, checked.document, lambda _service: False) == []
             await store.publish(checked)
             await store.wait_applied(checked.name, 5.0)
-            assert [each.versions for each in await followers_of(store, "orders")] == [
+            assert [follower.versions for follower in await followers_of(store, "orders")] == [
                 {"orders.route": 1},
                 {},
             ]
@@ -306,7 +308,7 @@ def test_a_review_keeps_to_its_readers_rights_and_to_its_time() -> None:
             context = ReviewContext(
                 registry, lambda right, _: right in rights, "", cast("Any", None), 0
             )
-            return [each.code for each in (await review(context, request)).warnings]
+            return [warning.code for warning in (await review(context, request)).warnings]
 
         await admin.register("orders", host="127.0.0.2", port=1, version="v1")
         checked = check_text(route("to: {version: v2}, sticky: ip"))

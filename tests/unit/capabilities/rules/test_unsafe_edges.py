@@ -32,5 +32,5 @@ rules:
 def test_only_affected_entries_are_named(features: tuple[str, ...], named: dict[str, str]) -> None:
     follower = Subscriber("s", "a", "10.0.0.2", 1, True, None, 0.0, features=features)
     findings = list(unsafe_edges("here", check_text(_ENTRIES).document, [follower]))
-    details = [(it.check, it.detail.partition(":")[0]) for it in findings]
+    details = [(finding.check, finding.detail.partition(":")[0]) for finding in findings]
     assert details == [(check, f"gateway.entry#{name}") for check, name in named.items()]

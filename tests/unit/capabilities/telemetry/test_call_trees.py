@@ -72,7 +72,7 @@ def test_a_call_tree_adds_up_hops_across_collectors(stores: Stores, tmp_path: Pa
         (2, "mail", "paid", 1, 0, 0, 0, True),
     ]
     assert tree.hops[3].trace_id == failed["trace_id"].hex()
-    assert "mysql" not in {each.service for each in limited.hops}
+    assert "mysql" not in {hop.service for hop in limited.hops}
     assert stores.ask(q.CallTreeQuery(service="web", route="/none")).hops == []
 
 
@@ -81,7 +81,7 @@ def test_spans_that_are_their_own_ancestors_end(stores: Stores) -> None:
     root = span(SERVER, at_ms=AT_MS)
     call = _child(root, CLIENT, SQL, 0, 5)
     stores.send("traces", spans_of("web", root | {"parent_span_id": call["span_id"]}, call))
-    assert [each.calls for each in stores.ask(q.CallTreeQuery(service="web")).hops] == [1, 1]
+    assert [hop.calls for hop in stores.ask(q.CallTreeQuery(service="web")).hops] == [1, 1]
 
 
 def test_a_trace_is_folded_and_searched(stores: Stores) -> None:
@@ -91,10 +91,10 @@ def test_a_trace_is_folded_and_searched(stores: Stores) -> None:
     [top] = folding.folded(rows, 1, "")
     assert (top.hidden, top.hides_failure) == (10, True)
     second = folding.folded(rows, 1, top.toggled)
-    assert [each.hidden for each in second] == [0, 5, 0, 0, 1]
+    assert [row.hidden for row in second] == [0, 5, 0, 0, 1]
     assert folding.folded(rows, 1, second[0].toggled) == [top]
     found = folding.found(rows, "DB.system=mysql orders", failed=False)
-    assert [each.is_match for each in found] == [False] * 4 + [True] * 3
+    assert [row.is_match for row in found] == [False] * 4 + [True] * 3
     assert len(folding.found(rows, "", failed=True)) == 3
 
 

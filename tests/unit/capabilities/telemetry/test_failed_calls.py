@@ -51,8 +51,8 @@ def test_a_failed_span_is_a_failed_call_but_for_streams_and_probes(
 ) -> None:
     stores.send("traces", spans_of("orders", span(kind, attributes, name=name, status=_FAILED)))
     found = stores.ask(q.ServiceCallsQuery()).services
-    assert [(each.calls, each.errors) for each in found if each.calls] == [(1, errors)]
-    signs = [each.sign for each in stores.ask(q.SignsQuery()).signs]
+    assert [(point.calls, point.errors) for point in found if point.calls] == [(1, errors)]
+    signs = [sign.sign for sign in stores.ask(q.SignsQuery()).signs]
     assert signs.count("dependencies") == errors * (kind == CLIENT)
 
 
@@ -70,14 +70,14 @@ def test_failed_spans_show_though_the_gateway_saw_status_200(
         stores.send("traces", spans_of("orders", *made, resource=resource))
     groups = stores.ask(q.BreakdownQuery(service="orders", by=by)).groups
     wanted = {"orders": (200, spans)} if by == "service" else {"v1": (100, 0), "v2": (100, spans)}
-    assert {each.name: (each.calls, each.errors) for each in groups} == wanted
+    assert {group.name: (group.calls, group.errors) for group in groups} == wanted
 
 
 def settle(core: AbandonedCalls, answered: int, *left_s: float, others: int = 0) -> int:
     """Return the failures of an interval at one instance, which its version must show too."""
 
     def cells(*seconds: float) -> dict[int, int]:
-        return dict(Counter(floor(16 * log2(each)) for each in seconds))
+        return dict(Counter(floor(16 * log2(second)) for second in seconds))
 
     call = CallKind(False, "orders", "", "", 2, "", "v2")
     attempt = call._replace(part="attempts", instance="a")
@@ -85,10 +85,13 @@ def settle(core: AbandonedCalls, answered: int, *left_s: float, others: int = 0)
         (call, cells(*[0.1] * (answered + others))),
         (attempt, cells(*[0.1] * answered)),
         (attempt._replace(instance="b"), cells(*[0.1] * others)),
-        *((each._replace(status_class=ABANDONED), cells(*left_s)) for each in (call, attempt)),
+        *(
+            (call_kind._replace(status_class=ABANDONED), cells(*left_s))
+            for call_kind in (call, attempt)
+        ),
     ]
     found = Counter[tuple[str, int]]()
-    for kind, some in core.settled([each for each in given if each[1]]):
+    for kind, some in core.settled([entry for entry in given if entry[1]]):
         found[kind.part, kind.status_class] += sum(some.values())
     assert found["calls", 0] + found["calls", 4] == len(left_s)
     assert found["calls", 0] == found["attempts", 0]

@@ -29,7 +29,7 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
 
 
 def numbers(page: str) -> list[int]:
-    return [int(each) for each in re.findall(r">line-(\d+)-<", page)]
+    return [int(number) for number in re.findall(r">line-(\d+)-<", page)]
 
 
 def link(page: str, before: str, after: str = "") -> str:

@@ -69,7 +69,7 @@ def evaluated(every: tuple[Stores, ...], service: str, when: str) -> tuple[list[
     unused: Any = None
     found = asyncio.run(measure(ask, unused, unused, unused, rules, [AT_MS]))
     watching.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
-    return [each.service for each in ledger.events], list(found.limits_hit)
+    return [event.service for event in ledger.events], list(found.limits_hit)
 
 
 @pytest.mark.parametrize(
@@ -92,8 +92,8 @@ def test_alarms_see_the_quietest_and_last_service(both: Both, service: str, when
 def test_a_list_that_is_cut_begins_with_the_worst(both: Both) -> None:
     """It also says how many results it leaves out."""
     graph, listed, groups = (
-        both[0].ask(each, both[1])
-        for each in (
+        both[0].ask(query, both[1])
+        for query in (
             q.TopologyQuery(top=1),
             q.ServiceCallsQuery(top=1),
             q.BreakdownQuery(by="service", top=1),
@@ -148,7 +148,7 @@ def test_ended_series_free_their_places_and_nobody_takes_all(tmp_path: Path) -> 
             stored = stores.send("report", report(service, samples=some, **fields))
             return count - stored.dropped.get("cardinality", 0)
 
-        assert [kept(each, 100, namespace="staging") for each in "abcde"] == [50, 25, 13, 2, 0]
+        assert [kept(name, 100, namespace="staging") for name in "abcde"] == [50, 25, 13, 2, 0]
         assert kept("payments", 5) == 5
         assert "raise telemetry.series" in stores.writer.problem
         for _ in range(2):
@@ -203,9 +203,9 @@ def test_held_samples_equal_those_that_are_read_anew(tmp_path: Path) -> None:
         def processes(at_ms: int, kept: Any, unused: Any = None) -> Any:
             found = asyncio.run(measure(ask, unused, unused, unused, rules, [at_ms], kept))
             senders = found.intervals[at_ms]["default"].processes
-            return {key: (each.readings, set(each.fresh)) for key, each in senders.items()}
+            return {key: (sender.readings, set(sender.fresh)) for key, sender in senders.items()}
 
-        for at_ms in (NOW_MS - 1000 * each for each in range(200, 60, -10) if each != 140):
+        for at_ms in (NOW_MS - 1000 * index for index in range(200, 60, -10) if index != 140):
             assert processes(at_ms, held) == processes(at_ms, None) != {}
 
 
@@ -226,7 +226,7 @@ def test_the_latest_deployments_are_listed_whatever_their_names(tmp_path: Path) 
         since_ms = NOW_MS - 6 * 3_600_000
         scope = ChangeScope(namespace="default", services=[], since_ms=since_ms, until_ms=NOW_MS)
         found = asyncio.run(from_calls(ask, scope, 2))
-    assert ([each.service for each in found.changes], found.more) == (["s29", "s28"], True)
+    assert ([change.service for change in found.changes], found.more) == (["s29", "s28"], True)
 
 
 def test_only_the_searched_services_are_looked_up_in_earlier_calls(tmp_path: Path) -> None:
@@ -250,7 +250,7 @@ def test_only_the_searched_services_are_looked_up_in_earlier_calls(tmp_path: Pat
         since_ms = NOW_MS - 6 * 3_600_000
         scope = ChangeScope(namespace="default", services=[], since_ms=since_ms, until_ms=NOW_MS)
         found = asyncio.run(from_calls(ask, scope))
-    assert [each.service for each in found.changes] == [
+    assert [change.service for change in found.changes] == [
         "new",
         *(f"s{n}" for n in range(29, 10, -1)),
     ]
@@ -269,7 +269,11 @@ def test_a_sender_is_listed_for_any_series_in_the_range(tmp_path: Path) -> None:
             sample = {"time_ms": NOW_MS - 1000 * ago_s, "name": name}
             stores.send("report", report(service, instance="a", machine="m", samples=[sample]))
         ranked = q.RuntimesQuery().focused(ranked_by=["core"], names=["jvm.cpu.time"])
-        assert [each.service for each in stores.ask(ranked).runtimes] == ["live", "partly"]
+        assert [runtime.service for runtime in stores.ask(ranked).runtimes] == ["live", "partly"]
         assert stores.ask(q.MachinesQuery()).machines[0].services == ["live", "partly"]
-        latest = [one for each in stores.ask(q.RuntimesQuery()).runtimes for one in each.samples]
-        assert [NOW_MS - each.time_ms for each in latest] == [10_000, 800_000]
+        latest = [
+            reading
+            for runtime in stores.ask(q.RuntimesQuery()).runtimes
+            for reading in runtime.samples
+        ]
+        assert [NOW_MS - reading.time_ms for reading in latest] == [10_000, 800_000]

@@ -64,8 +64,8 @@ CASES: dict[str, tuple[str, dict[str, dict[str, float]], float | None]] = {
         "disk",
         {
             "system.disk.io": {
-                f"device={each},direction=read": 5
-                for each in ("sda", "sda1", "nvme0n1", "nvme0n1p1", "nvme0n2", "dm-0", "loop0")
+                f"device={device},direction=read": 5
+                for device in ("sda", "sda1", "nvme0n1", "nvme0n1p1", "nvme0n2", "dm-0", "loop0")
             }
         },
         15,
@@ -97,5 +97,5 @@ CASES: dict[str, tuple[str, dict[str, dict[str, float]], float | None]] = {
 def test_a_quantity_has_one_unit_for_all_senders(case: str) -> None:
     """Each sender's own names and labels give the same quantity, and nothing counts twice."""
     key, metrics, wanted = CASES[case]
-    samples = [(name, *each) for name, some in metrics.items() for each in some.items()]
+    samples = [(name, *entry) for name, some in metrics.items() for entry in some.items()]
     assert QUANTITIES[key].value(readings_of(samples)) == pytest.approx(wanted)

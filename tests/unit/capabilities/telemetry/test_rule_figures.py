@@ -43,7 +43,7 @@ def test_a_rule_has_its_own_counts_and_those_of_its_resource() -> None:
         counts("app", 7, 0, resource="orders"),
         counts("gateway", 0, 4, source="proxy", rule="orders.limit#old"),
     ]
-    found = figures_of("orders", [check_text(each).document for each in texts], counted, 0)
+    found = figures_of("orders", [check_text(text).document for text in texts], counted, 0)
     assert {e.id.partition("#")[2]: (*e.total[1:3], e.resources, e.is_gone) for e in found} == {
         "a": (11, 22, ["/a"], False),
         "all": (30, 40, [INBOUND], False),
@@ -78,14 +78,14 @@ def test_an_offered_rule_reaches_its_resource(
     """The form, submitted unchanged, puts that resource into the item that the offer names."""
     counted = counts("shop", 1, 0, service, resource=resource, resource_type=type_)
     offers = list(offers_for(counted))
-    assert [each.kind for each in offers] == kinds.split()
+    assert [offer.kind for offer in offers] == kinds.split()
     for kind, of, suffix, given in offers:
         fields = FORMS[kind]
-        texts = {each.name: given.get(each.name) or forms.shown(each, {}) for each in fields}
+        texts = {field.name: given.get(field.name) or forms.shown(field, {}) for field in fields}
         rules = [forms.filled(fields, {}, texts)]
         document = check_text(json.dumps({"kind": kind, "service": of, "rules": rules})).document
         item = RuleBook([document], 0).content(JavaName("shop", suffix), "shop")
-        assert [each.get("resource", INBOUND) for each in json.loads(item or b"[]")] == [resource]
+        assert [rule.get("resource", INBOUND) for rule in json.loads(item or b"[]")] == [resource]
         assert figures_of(of, [document], [counted], 0)[0].resources == [resource]
 
 
@@ -127,6 +127,6 @@ def test_a_subscription_is_idle_only_if_its_calls_would_be_counted() -> None:
         pb.ServiceClient(session_id=e.session_id, registers=[e.session_id.decode()])
         for e in following
     ]
-    answers = [pb.ServiceClientsResponse(clients=each) for each in (following, registering)]
+    answers = [pb.ServiceClientsResponse(clients=clients) for clients in (following, registering)]
     found = Subscriptions.of(answers, {"sdk", "xds", "plain", "a", "b"}).unmeasured(graph)
     assert found == {("xds", "a"), ("plain", "a"), ("plain", "b")}

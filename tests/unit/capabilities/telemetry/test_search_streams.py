@@ -51,7 +51,7 @@ def search(
 
     pages = in_loop(read)
     assert [page["more"] for page in pages] == [True] * (len(pages) - 1) + [False]
-    return [each for page in pages for each in page[kind]], pages
+    return [record for page in pages for record in page[kind]], pages
 
 
 def test_every_line_comes_once_and_the_newest_first(two: tuple[Stores, Stores]) -> None:
@@ -60,7 +60,7 @@ def test_every_line_comes_once_and_the_newest_first(two: tuple[Stores, Stores]) 
     log(two[0], ages_ms[::2])
     log(two[1], ages_ms[1::2])
     lines, pages = search(two, "logs")
-    assert [int(each["body"]) for each in lines] == ages_ms
+    assert [int(line["body"]) for line in lines] == ages_ms
     assert not any(page["missing"] for page in pages)
     assert pages[0]["since_ms"] == NOW_MS - 60_000
 
@@ -72,7 +72,7 @@ def test_a_collector_with_long_lines_loses_none(
     monkeypatch.setattr("ssgovern.collector.partials._TEXT_BYTES_MAX", 250)
     log(two[0], [1, 2, 3, 4], " " * 100)
     log(two[1], [8, 9])
-    assert sorted(int(each["body"]) for each in search(two, "logs")[0]) == [1, 2, 3, 4, 8, 9]
+    assert sorted(int(record["body"]) for record in search(two, "logs")[0]) == [1, 2, 3, 4, 8, 9]
 
 
 def test_every_trace_comes_once(two: tuple[Stores, Stores]) -> None:
@@ -81,16 +81,16 @@ def test_every_trace_comes_once(two: tuple[Stores, Stores]) -> None:
     short = [span(at_ms=NOW_MS - age_ms) for age_ms in range(3, 120, 9)]
     two[0].send("traces", spans_of("web", *long, *short[::2]))
     two[1].send("traces", spans_of("web", *short[1::2]))
-    found = sorted(each["trace_id"] for each in search(two, "traces")[0])
-    assert found == sorted({each["trace_id"].hex() for each in long + short})
+    found = sorted(record["trace_id"] for record in search(two, "traces")[0])
+    assert found == sorted({record["trace_id"].hex() for record in long + short})
 
 
 def test_an_overfull_millisecond_is_reported(two: tuple[Stores, Stores]) -> None:
     """The search names the results that it cannot reach, and goes on."""
     log(two[0], [5] * 7 + [9])
     lines, pages = search(two, "logs")
-    assert [each["body"] for each in lines] == ["5"] * 5 + ["9"]
-    [gap] = [each for page in pages for each in page["missing"]]
+    assert [line["body"] for line in lines] == ["5"] * 5 + ["9"]
+    [gap] = [collector for page in pages for collector in page["missing"]]
     assert f"millisecond {NOW_MS - 5} has more" in gap["reason"]
 
 
@@ -122,11 +122,11 @@ def test_the_http_api_streams_pages(
     log(stores, list(range(12)))
     site, events = Site(), {"accept": "text/event-stream"}
     text = site.ask("/api/v1/telemetry/logs?text=1", headers=events).text
-    pages = [json.loads(each) for each in text.split("event: page\ndata: ")[1:]]
-    assert [each["body"] for page in pages for each in page["logs"]] == ["1", "10", "11"]
+    pages = [json.loads(part) for part in text.split("event: page\ndata: ")[1:]]
+    assert [record["body"] for page in pages for record in page["logs"]] == ["1", "10", "11"]
     first = site.ask("/api/v1/telemetry/logs?limit=2").json()
     second = site.ask(f"/api/v1/telemetry/logs?limit=2&until={first['next_until_ms']}").json()
-    assert [each["body"] for each in first["logs"] + second["logs"]] == ["0", "1", "2", "3"]
+    assert [record["body"] for record in first["logs"] + second["logs"]] == ["0", "1", "2", "3"]
     for wrong in ("traces?order=slowest", "logs?limit=5", "logs?since=soon"):
         assert site.ask(f"/api/v1/telemetry/{wrong}", headers=events).status_code == 400
 
@@ -150,7 +150,7 @@ def test_following_yields_each_line_once_also_if_it_arrives_late(
         async def next_round() -> tuple[list[str], list[str]]:
             lines, problems = await anext(rounds)
             stores.now_ms += 1_000
-            return [each["body"] for each in lines], problems
+            return [line["body"] for line in lines], problems
 
         assert await next_round() == (["8000", "7000"], [])
         ages_ms = [5_000, *range(70, 0, -10)]

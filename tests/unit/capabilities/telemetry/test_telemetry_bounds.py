@@ -13,7 +13,7 @@ def test_a_database_is_named_as_the_pages_name_it(encoding: str, colon: str) -> 
     """Its port does not end the key, and a byte order mark is no part of the first name."""
     text = f"postgresql@db{colon}5432.slow = 2s\r\nweb.slow:5s"
     found = read_bounds(text.encode(encoding))
-    slow_ms = {name: each.slow_ms for name, each in found.by_service.items()}
+    slow_ms = {name: bounds.slow_ms for name, bounds in found.by_service.items()}
     assert (slow_ms, found.fault) == ({"postgresql@db:5432": 2_000, "web": 5_000}, "")
 
 

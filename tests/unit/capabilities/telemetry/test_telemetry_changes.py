@@ -52,8 +52,8 @@ def listed(calls: list[tuple[str, int]], hours: int, kept_from_s: int = 0) -> li
 
     times = {"since_ms": (NOW_S - hours * HOUR_S) * 1000, "until_ms": NOW_S * 1000}
     found = asyncio.run(from_calls(ask, ChangeScope(namespace="prod", services=[], **times)))
-    assert len({each.id for each in found.changes}) == len(found.changes)
-    return sorted((NOW_S - each.time_ms // 1000, each.text) for each in found.changes)[::-1]
+    assert len({change.id for change in found.changes}) == len(found.changes)
+    return sorted((NOW_S - change.time_ms // 1000, change.text) for change in found.changes)[::-1]
 
 
 START, BACK = "version v2 started to receive calls", "calls moved from version v2 to v1"
@@ -134,5 +134,5 @@ def test_a_reload_of_workers_is_a_start_only_with_a_new_version() -> None:
     left, taken = FieldChange("lease_ms", "0", "30000"), FieldChange("lease_ms", "30000", "0")
     reloads = [event(2, left), event(3, taken), event(4, left)]
     lives = InstanceLives([event(1), *reloads, event(5, taken, FieldChange("version", "1", "2"))])
-    assert [each.time_ms for each in lives.starts] == [1, 5]
+    assert [start.time_ms for start in lives.starts] == [1, 5]
     assert lives.turns == []

@@ -52,7 +52,9 @@ def test_any_graph_is_drawn_without_overlaps(pairs: list[Pair], earlier: list[Pa
     for x, y in layout.nodes.values():
         assert 0 < x < layout.width - width
         assert height / 2 < y < layout.height - height / 2
-    assert sorted(each.pair for each in picture_of(pairs, {}, layout).edges) == sorted(pairs)
+    assert sorted(drawn_edge.pair for drawn_edge in picture_of(pairs, {}, layout).edges) == sorted(
+        pairs
+    )
     assert layout_of(pairs[::-1], [], None) == layout_of(pairs, [], None)
 
 
@@ -62,7 +64,7 @@ def test_callees_are_to_the_right_and_keep_their_order() -> None:
     first = layout_of(pairs, [], None)
     assert all(first.nodes[caller][0] < first.nodes[callee][0] for caller, callee in pairs)
     second = layout_of([*pairs, ("c", "db"), ("web", "aa")], [], first)
-    orders = [sorted("abc", key=lambda name: each.nodes[name][1]) for each in (first, second)]
+    orders = [sorted("abc", key=lambda name: layout.nodes[name][1]) for layout in (first, second)]
     assert orders[0] == orders[1]
 
 
@@ -109,7 +111,7 @@ def test_subscriptions_are_joined_with_registrations_on_other_nodes() -> None:
         client(session_id=b"3", client_name="a command", follows=["db"]),
     ]
     other = [client(session_id=b"1", registers=["orders"])]
-    answers = [pb.ServiceClientsResponse(clients=each) for each in (one, other)]
+    answers = [pb.ServiceClientsResponse(clients=clients) for clients in (one, other)]
     pairs = subscribed_pairs(answers, {"web", "orders", "db"})
     assert pairs == {("orders", "db"), ("web", "orders")}
 
@@ -139,8 +141,8 @@ def test_gaps_stay_gaps() -> None:
 def test_every_span_has_one_row(spans: list[TraceSpan]) -> None:
     """Missing parents, cycles, shared ids and any clocks lose no span."""
     rows = waterfall(spans)
-    assert sorted(id(each.span) for each in rows) == sorted(map(id, spans))
-    assert all(each.start_us >= 0 and 0 <= each.own_us <= each.span.duration_us for each in rows)
+    assert sorted(id(row.span) for row in rows) == sorted(map(id, spans))
+    assert all(row.start_us >= 0 and 0 <= row.own_us <= row.span.duration_us for row in rows)
 
 
 @pytest.mark.parametrize("error_us", [HOUR_US, -HOUR_US])
@@ -153,7 +155,7 @@ def test_a_wrong_clock_does_not_stretch_a_trace(error_us: int) -> None:
         span(3, 2, start_us + error_us + 5, 20, service="off"),
         span(4, 9, start_us + 2 * error_us, 30),
     ]
-    rows = waterfall(sorted(spans, key=lambda each: each.start_us))
+    rows = waterfall(sorted(spans, key=lambda trace_span: trace_span.start_us))
     assert [(e.depth, e.start_us, e.own_us, bool(e.moved_us), e.is_orphan) for e in rows] == [
         (0, 0, 20, False, False),
         (1, 10, 60, True, False),
@@ -215,16 +217,16 @@ def test_a_number_never_stands_over_the_line_of_another_mark() -> None:
     marks = [ChartMark(time_ms, "rule", "") for time_ms in (10, 10, 11, 50, 99, 100)]
     chart = TimeAxis(TimeWindow(0, 100), 1, marks).chart("rate", ChartUnit(str, 1), {})
     assert [x for x, _ in chart.marks] == [10, 10, 11, 50, 99, 100]
-    assert [each[:2] for each in chart.labels] == [(10, "1–3"), (50, "4"), (99, "5–6")]
+    assert [label[:2] for label in chart.labels] == [(10, "1–3"), (50, "4"), (99, "5–6")]
 
 
 def test_figures_are_brief_and_never_flatter() -> None:
     """One error in a million is not 100%, and no figure uses an exponent."""
     assert formats.errors(edge(("a", "b"), calls=10**6, errors=1)) == "0.1%"
     assert formats.errors(edge(("a", "b"), calls=10**6, errors=10**6 - 1)) == "99.9%"
-    rates = [formats.rate(each) for each in (0.00001, 0.0123, 9.876, 999.7, 123_456)]
+    rates = [formats.rate(value) for value in (0.00001, 0.0123, 9.876, 999.7, 123_456)]
     assert rates == ["<0.001/s", "0.012/s", "9.88/s", "1k/s", "123k/s"]
-    times = [formats.duration(each) for each in (0.0421, 9.96, 999.6, 61_000)]
+    times = [formats.duration(value) for value in (0.0421, 9.96, 999.6, 61_000)]
     assert times == ["42 µs", "10 ms", "1 s", "1 min 1 s"]
 
 

@@ -91,8 +91,8 @@ class Visitor:
             return None
         somebody = Principal("somebody", "token:somebody")
         somebody.somewhere = {
-            action: Reach([ServiceKey("default", "*", each)])
-            for action, each in self.rights.items()
+            action: Reach([ServiceKey("default", "*", right)])
+            for action, right in self.rights.items()
         }
         return somebody
 
@@ -286,9 +286,9 @@ def test_one_jvm_has_charts_of_its_pools(tmp_path: Path) -> None:
         for instance in "ab":
             stores.send("report", report("cart", instance=instance, samples=samples))
         both, one = (Visitor(stores).page(f"/samples?service=cart{e}") for e in ("", "&instance=a"))
-    assert [each in both for each in ("Heap after collection", "Heap by pool")] == [True, False]
+    assert [text in both for text in ("Heap after collection", "Heap by pool")] == [True, False]
     assert "choose an instance" in both
-    assert [one.count(f'title="{each}"') for each in pools] == [2, 2, 1]
+    assert [one.count(f'title="{pool}"') for pool in pools] == [2, 2, 1]
     assert re.search(r"of 1(\.0+)?\sGi?B", one)
 
 
@@ -339,7 +339,7 @@ def test_the_tab_metrics_draws_each_metric_and_names_what_was_dropped(tmp_path: 
         visitor, path = Visitor(own), "/metrics?service=shop"
         page = visitor.page(path)
         assert page.count('class="panel tm-chart"') == 3
-        assert all(each in page for each in ("2k/min", "150 ms", "remove attributes such as user"))
+        assert all(text in page for text in ("2k/min", "150 ms", "remove attributes such as user"))
         split = visitor.page(f"{path}&lang=zh&by={quote(f'attribute.{EVIL}')}")
         assert "最大的 6 个" in split
         assert "<img/" not in page + split

@@ -165,7 +165,7 @@ def test_an_xa_branch_that_fails_keeps_no_other_prepared(commit: bool) -> None:
 
         async with working(registry, *dict(joins), answer=answer) as orders:
             await coordinator.decide(xid, commit=commit, wait_s=2)
-        assert {each.split()[1] for each in orders} == {"failing", "sound"}
+        assert {order.split()[1] for order in orders} == {"failing", "sound"}
 
     run(body)
 

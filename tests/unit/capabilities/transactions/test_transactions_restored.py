@@ -21,7 +21,10 @@ def apply(part: Transactions, time_ms: int, version: int = 1, **change: object) 
 
 def released() -> Transactions:
     """Return a shard whose saga was at its first step in the backup, and is retried a day later."""
-    part, steps = Transactions(), [{"resource": each} for each in ("stock", "money", "points")]
+    part, steps = (
+        Transactions(),
+        [{"resource": resource} for resource in ("stock", "money", "points")],
+    )
     apply(part, 0, begin={**ORDER, "pattern": pb.SAGA, "timeout_ms": 60_000, "steps": steps})
     part.on_backup_restored()
     apply(part, DAY_MS, intervene={**ORDER, "action": pb.InterveneRequest.RETRY})
@@ -75,4 +78,4 @@ def test_results_are_in_snapshots_and_only_after_every_node_knows_them(version: 
     for piece in part.freeze().pieces():
         copy.restore(piece)
     assert copy.freeze() == part.freeze()
-    assert [each.value for each in copy.status(*ORDER.values()).results] == [b"7"] * 3 * version
+    assert [result.value for result in copy.status(*ORDER.values()).results] == [b"7"] * 3 * version

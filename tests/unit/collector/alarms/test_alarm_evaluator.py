@@ -111,7 +111,7 @@ class AlarmWorld:
                 await self.tick(letter)
 
         asyncio.run(playing())
-        return [each.change for each in self.received]
+        return [event.change for event in self.received]
 
     def kill_at(self, point: str) -> None:
         """Kill the evaluator for good when it next reaches a point."""
@@ -128,10 +128,10 @@ class AlarmWorld:
         return decode(AlarmLedger, self.content)
 
     def phases(self) -> list[str]:
-        return [each.progress.phase for each in self.ledger.alarms]
+        return [alarm.progress.phase for alarm in self.ledger.alarms]
 
     def statuses(self) -> list[str]:
-        return [message.status for each in self.ledger.events for message in each.messages]
+        return [message.status for event in self.ledger.events for message in event.messages]
 
     # --- the evaluator's ports
 
@@ -161,7 +161,7 @@ class AlarmWorld:
         return self.silenced
 
     async def measure(self, rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
-        found = {each: {"prod": IntervalData()} for each in starts_ms}
+        found = {time_ms: {"prod": IntervalData()} for time_ms in starts_ms}
         windows_s = {10, *(s for e in rules.alarms.values() for s in readings.windows_s(e.when))}
         for start_ms, data in found.items():
             story = self.story[: (start_ms - START_MS) // 10_000 + 1]
@@ -178,7 +178,7 @@ class AlarmWorld:
         return Measurements(found)
 
     async def notices(self, kinds: Sequence[str], since_ms: int) -> Sequence[Notice]:
-        return [each for each in self.posted if each.kind in kinds]
+        return [posted_notice for posted_notice in self.posted if posted_notice.kind in kinds]
 
     async def changes_before(
         self, namespace: str, service: str, at_ms: int, alarm: AlarmEvent | None
@@ -198,8 +198,10 @@ class AlarmWorld:
         await self.fault("before send")
         result = self.results.pop(0) if self.results else SendResult("sent")
         if result.outcome in ("sent", "unknown"):
-            self.received += [each.model_copy() for each in events if isinstance(each, AlarmEvent)]
-            self.noticed += [each.id for each in events if isinstance(each, QueuedNotice)]
+            self.received += [
+                event.model_copy() for event in events if isinstance(event, AlarmEvent)
+            ]
+            self.noticed += [event.id for event in events if isinstance(event, QueuedNotice)]
         await self.fault("after send")
         return result
 
@@ -248,17 +250,20 @@ def check_no_data() -> None:
 def check_faults(seeds: range = range(25)) -> None:
     for seed in seeds:
         world = asyncio.run(walk(random.Random(seed)))
-        stored = {each.id: each for each in world.ledger.events}
-        got = [each.id for each in world.received]
+        stored = {alarm_event.id: alarm_event for alarm_event in world.ledger.events}
+        got = [alarm_event.id for alarm_event in world.received]
         assert len(got) == len(set(got)), f"seed {seed}: an event was sent twice"
-        for each in world.received:
-            assert each.id in stored, f"seed {seed}: an event was sent and forgotten"
-            assert (each.change, each.time_ms) == (stored[each.id].change, stored[each.id].time_ms)
+        for alarm_event in world.received:
+            assert alarm_event.id in stored, f"seed {seed}: an event was sent and forgotten"
+            assert (alarm_event.change, alarm_event.time_ms) == (
+                stored[alarm_event.id].change,
+                stored[alarm_event.id].time_ms,
+            )
         for id_, event in stored.items():
             status = event.messages[0].status
             assert status == "unknown" or (status == "sent") == (id_ in got), f"seed {seed}"
             assert status in ("sent", "unknown"), f"seed {seed}: a message was left behind"
-        changes = "".join(each.change[0] for each in stored.values())
+        changes = "".join(alarm_event.change[0] for alarm_event in stored.values())
         assert re.fullmatch("(fn?r)+", changes), f"seed {seed}: {changes}"
 
 
@@ -295,7 +300,7 @@ async def walk(rng: random.Random) -> AlarmWorld:
         evaluator.run_round = noted  # type: ignore[method-assign]
         return evaluator
 
-    world.start, world.collectors = watched, {each: watched(each) for each in "ab"}  # type: ignore[method-assign]
+    world.start, world.collectors = watched, {name: watched(name) for name in "ab"}  # type: ignore[method-assign]
     calm, world.fault = world.fault, fault
     for letter in "".join(rng.choice(["xxxx", "xxxx", "...", "...", " " * 10]) for _ in range(10)):
         world.results = [SendResult(rng.choice(["sent", "sent", "sent", "retry", "unknown"]))]
@@ -483,8 +488,8 @@ def test_the_ledger_bounds_its_holds_and_rules(monkeypatch: pytest.MonkeyPatch) 
     world.play("xxxxx")
     world.switches.insert(0, PlacedSwitch("prod", "a", "orders", switch))
     world.play("xx")
-    assert [each.group for each in world.ledger.holds] == ["b", "c"]
-    assert [each.namespace for each in world.ledger.rules] == ["test"]
+    assert [hold.group for hold in world.ledger.holds] == ["b", "c"]
+    assert [rule.namespace for rule in world.ledger.rules] == ["test"]
     assert len(world.ledger.problems) == 2
     world.play("." * 8)
     assert (world.switched, world.ledger.holds) == ([True, True, False, False], [])
@@ -500,7 +505,7 @@ def test_a_firing_alarm_reminds() -> None:
     """Reminders replace each other, wait for a silence, and do not hide the alarm's end."""
     world = world_of(more=", remind: 2m, clear-after: 0s")
     assert world.play("x" * 30) == ["firing"] * 3
-    assert [each.is_reminder for each in world.ledger.events] == [False, True]
+    assert [event.is_reminder for event in world.ledger.events] == [False, True]
     world.silenced = [
         AlarmSilence(id="1", namespace="prod", service="*", name="*", until_ms=2 * START_MS)
     ]
@@ -535,7 +540,7 @@ def test_a_notice_goes_once_to_those_who_want_it(monkeypatch: pytest.MonkeyPatch
     world.receiver = AlarmReceiver(
         type="webhook", url="", notices=("publishes",), namespaces=("prod",)
     )
-    world.posted += [notice(each, "publishes") for each in "4567"]
+    world.posted += [notice(name, "publishes") for name in "4567"]
     world.posted += [notice("8"), notice("9", "publishes", "test")]
     world.play("....")
     world.absent.add("a")
@@ -548,11 +553,11 @@ def test_an_alarm_names_changes_but_does_not_depend_on_them() -> None:
     world = AlarmWorld()
     world.changes = [RecentChange(time_ms=1, service="orders", text=("a", "b"))]
     world.play("xxx..")
-    assert [each.recent_changes for each in world.received] == [world.changes, []]
+    assert [event.recent_changes for event in world.received] == [world.changes, []]
     world.changes = None
     assert world.play("xxx")[2:] == ["firing"]
     assert world.ledger.problems == ["cannot list the changes: down"]
-    assert [each.lacks_changes for each in world.received] == [False, False, True]
+    assert [event.lacks_changes for event in world.received] == [False, False, True]
 
 
 @pytest.mark.parametrize("is_partial", [False, True])
@@ -598,7 +603,7 @@ def test_a_slow_round_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
         patch.setattr(world, "measure", slowly)
         world.play(".")
     assert world.ledger.is_late
-    assert ["late" in each for each in world.ledger.problems] == [True]
+    assert ["late" in problem for problem in world.ledger.problems] == [True]
     world.play(".")
     assert (world.ledger.is_late, world.ledger.problems) == (False, [])
 
@@ -636,7 +641,9 @@ def test_a_service_that_dies_with_the_evaluator_is_missed(monkeypatch: pytest.Mo
     world.play("..")
 
     async def nothing(_rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
-        return Measurements({each: {"prod": IntervalData(instances={})} for each in starts_ms})
+        return Measurements(
+            {start_ms: {"prod": IntervalData(instances={})} for start_ms in starts_ms}
+        )
 
     monkeypatch.setattr(world, "measure", nothing)
     world.absent.add(world.ledger.evaluator)
@@ -725,7 +732,7 @@ def test_minor_alarms_never_hold_back_a_critical_one(
     world.play(".")
     assert world.received[limits.ALARMS_BATCH_MAX].service == "payments"
     world.play("." * 6)
-    assert len(world.received) == len({each.key for each in world.received}) == 601
+    assert len(world.received) == len({event.key for event in world.received}) == 601
     ledger = world.ledger
     assert (ledger.alarms[0].service, len(ledger.limits_hit)) == ("payments", 1)
     assert len(ledger.alarms) + ledger.unlisted.get("staging", 0) == 601

@@ -55,12 +55,15 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
         sample("system.filesystem.utilization", 0.9, mountpoint="/data"),
     ]
     of_opentelemetry = [
-        *(sample("process.cpu.time", 0.4, state=each) for each in ("user", "system", "wait")),
+        *(sample("process.cpu.time", 0.4, state=state) for state in ("user", "system", "wait")),
         sample("process.cpu.utilization", 0.1),
         *(sample("jvm.gc.duration.sum", 0.05), sample("jvm.gc.duration.count", 0.5)),
         sample("jvm.memory.used", 3 << 30, type="heap"),
         sample("jvm.memory.used", 1 << 30, type="non_heap"),
-        *(sample("system.network.io", 3e6, device="eth0", direction=each) for each in "rt"),
+        *(
+            sample("system.network.io", 3e6, device="eth0", direction=direction)
+            for direction in "rt"
+        ),
         sample("system.disk.io", 2e6, device="sda", direction="read"),
         sample("system.cpu.utilization", 0.7, state="idle", cpu="0"),
         sample("system.cpu.utilization", 0.3, state="user", cpu="0"),
@@ -218,8 +221,8 @@ def test_documents_are_found_among_other_items(monkeypatch: pytest.MonkeyPatch) 
         pages = [documents_page(site.registry, pb.AlarmDocumentsRequest())]
         while token := pages[-1].next_page_token:
             pages.append(documents_page(site.registry, pb.AlarmDocumentsRequest(page_token=token)))
-        items = [each.item for page in pages for each in page.documents]
-        assert [(each.namespace, each.group, each.service) for each in items] == wanted
+        items = [document.item for page in pages for document in page.documents]
+        assert [(key.namespace, key.group, key.service) for key in items] == wanted
 
 
 def test_switches_trust_only_the_marks_that_a_current_service_reports(tmp_path: Path) -> None:

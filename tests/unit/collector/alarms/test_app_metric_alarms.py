@@ -127,7 +127,7 @@ ORDERS = "metric: counter, name: orders"
 def test_a_condition_has_its_value(stores: Stores, service: str, when: str, wanted: Any) -> None:
     """Each figure is read as documented, and an export that is still to come is no fall."""
     events, problems = evaluated(stores, service, when)
-    assert {each.subject: each.value for each in events} == pytest.approx(wanted)
+    assert {event.subject: event.value for event in events} == pytest.approx(wanted)
     assert not problems
 
 
@@ -165,10 +165,10 @@ def test_catching_up_reads_one_interval_a_minute(stores: Stores) -> None:
     rules = rules_of("shop", f"{ORDERS}, below: 99", "1m")
     starts_ms = range(END_MS - 80_000, END_MS, 10_000)
     found, ledger = measured(stores, rules, starts_ms), AlarmLedger()
-    assert sum(bool(each["default"].app_metrics) for each in found.intervals.values()) == 2
+    assert sum(bool(interval["default"].app_metrics) for interval in found.intervals.values()) == 2
     for start_ms in starts_ms:
         watching.evaluate(ledger, rules, found.intervals[start_ms], start_ms + 10_000)
-    assert [each.change for each in ledger.events] == ["firing"]
+    assert [event.change for event in ledger.events] == ["firing"]
 
 
 def test_a_message_names_the_metric(stores: Stores) -> None:
@@ -193,7 +193,7 @@ def test_missing_points_are_no_zero(
     when = f"metric: counter, name: {name}, on: version, below: 99999"
     events, problems = evaluated(stores, service, when, **changes)
     assert not events
-    assert [problem in each for each in problems] == [True]
+    assert [problem in other for other in problems] == [True]
 
 
 @pytest.mark.parametrize(
@@ -230,7 +230,7 @@ def test_a_replaced_process_does_not_count_twice(
             if at_s % 20 == 5:
                 [data] = measured(stores, rules, [at_ms - 25_000]).intervals.values()
                 [readings] = data["default"].app_metrics.values()
-                values += [each.value for each in readings.values()]
+                values += [reading.value for reading in readings.values()]
     assert (min(values), max(values)) == (600, highest)
 
 

@@ -96,7 +96,7 @@ async def serving(stores: Stores, cluster: Any) -> AsyncIterator[Send]:
         intake = Intake(stores.writer, thread, lambda: NOW_MS)
         port = SkyWalkingPort(intake, cluster)
         stores.writer.book.registered = port.registrations.service_at
-        tasks = [asyncio.create_task(each.run()) for each in (intake, port.registrations)]
+        tasks = [asyncio.create_task(part.run()) for part in (intake, port.registrations)]
         number = await port.start(["127.0.0.1"], 0, None)
         try:
             async with grpc.aio.insecure_channel(f"127.0.0.1:{number}") as channel:
@@ -113,8 +113,8 @@ async def serving(stores: Stores, cluster: Any) -> AsyncIterator[Send]:
             await port.stop()
             # Cancelling the intake would drop the losses that it has just queued for the thread.
             thread.submit(lambda: None).result()
-            for each in tasks:
-                await cancelled(each)
+            for task in tasks:
+                await cancelled(task)
     stores.writer.lose(intake._losses)
     stores.maintain()
 
@@ -122,8 +122,8 @@ async def serving(stores: Stores, cluster: Any) -> AsyncIterator[Send]:
 def deliver(stores: Stores, *streams: Sequence[Any], cluster: Cluster | None = None) -> None:
     async def run() -> None:
         async with serving(stores, cluster or Cluster()) as send:
-            for each in streams:
-                await send(*each)
+            for stream in streams:
+                await send(*stream)
 
     run_clients(run())
 
@@ -161,7 +161,7 @@ def test_a_trace_with_its_logs_is_found_by_the_printed_id(stores: Stores) -> Non
     )
     assert edges_in(stores.ask(queries.TopologyQuery())) == {("web", "orders"): 1}
     trace = stores.ask(queries.TraceQuery(trace_id=f"TID:{JAVA_ID}"))
-    by_service = {each.service: each for each in trace.spans}
+    by_service = {member.service: member for member in trace.spans}
     assert by_service["orders"].parent_id == by_service["web"].span_id
     assert [(e.service, e.level, e.body) for e in trace.logs] == [
         ("web", "info", "a"),
@@ -193,7 +193,7 @@ def test_a_version_comes_from_the_properties_or_from_instances_that_agree(stores
         cluster=cluster,
     )
     resources = stores.ask(queries.TraceQuery(trace_id=JAVA_ID)).resources.values()
-    versions = {each["service.name"]: each.get("service.version") for each in resources}
+    versions = {resource["service.name"]: resource.get("service.version") for resource in resources}
     assert versions == {"stated": "v2", "alone": "v1", "mixed": None, "behind-nat": "v5"}
     assert "hidden" not in str(resources)
 
@@ -235,7 +235,7 @@ def test_a_jvms_samples_become_the_quantities_of_the_pages(stores: Stores) -> No
     jvm = pb.SwJvmSamples(service="pay", instance="one", samples=samples)
     deliver(stores, (PROPERTIES, cores), (JVM, jvm))
     [runtime] = stores.ask(queries.RuntimesQuery()).runtimes
-    readings = readings_of((each.name, each.labels, each.value) for each in runtime.samples)
+    readings = readings_of((sample.name, sample.labels, sample.value) for sample in runtime.samples)
     expected = {"heap": 300, "process_memory": 350, "core": 2, "gc": 0.03, "collections": 2}
     assert {key: QUANTITIES[key].value(readings) for key in expected} == pytest.approx(expected)
     assert QUANTITIES["threads"].value(readings) == 12
@@ -250,7 +250,7 @@ def test_an_overloaded_collector_answers_ok_and_counts_what_it_drops(
 ) -> None:
     """Every span is either stored or counted, whichever queue is full."""
     monkeypatch.setattr(module, limit, 1000)
-    deliver(stores, (SEGMENTS, *(segment("web", each) for each in range(20))))
+    deliver(stores, (SEGMENTS, *(segment("web", index) for index in range(20))))
     lost = stores.losses()["spans", "overload"]
     assert lost + stores.writer.stored["spans"] == 20
 

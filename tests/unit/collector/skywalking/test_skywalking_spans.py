@@ -91,11 +91,11 @@ def test_callees_are_named_as_with_opentelemetry(
 
 def test_a_consumers_further_parents_are_links() -> None:
     """Only a parent in the same trace becomes the span's parent."""
-    parents = [{"trace_id": each, "segment_id": each} for each in ("b" * 32, JAVA_ID)]
+    parents = [{"trace_id": trace_id, "segment_id": trace_id} for trace_id in ("b" * 32, JAVA_ID)]
     span = translated({}, layer=QUEUE, references=parents)
     assert span.kind == Span.SPAN_KIND_CONSUMER
     assert span.parent_span_id
-    assert [each.trace_id for each in span.links] == [b"\xbb" * 16]
+    assert [link.trace_id for link in span.links] == [b"\xbb" * 16]
     assert translated({}, is_uncounted=True).kind == Span.SPAN_KIND_INTERNAL
 
 

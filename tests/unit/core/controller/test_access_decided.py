@@ -268,7 +268,9 @@ def test_a_new_password_ends_any_number_of_logins_in_one_entry(has_older_nodes: 
     """Other tokens stay, and the stamp is stored only if every node would keep it."""
     kept = [login("ann", "ann"), Token("ci", HASH, "bob"), Token("x", HASH, "bob", note=LOGIN_NOTE)]
     tokens = [*kept, *(login(f"{number:010}") for number in range(limits.HTTP_LOGINS_PER_USER_MAX))]
-    state = AccessState({"ann": ANN, "bob": User("bob", "old")}, {it.id: it for it in tokens})
+    state = AccessState(
+        {"ann": ANN, "bob": User("bob", "old")}, {token.id: token for token in tokens}
+    )
     command = SetUser("bob", password_hash="new")
     change = decide_access(state, command, NOW_MS, BUILT_IN, has_older_nodes=has_older_nodes).change
     assert change is not None

@@ -50,12 +50,12 @@ def test_a_role_stops_at_the_services_needs(action: str, allowed: str, refused: 
 @pytest.mark.parametrize(
     "change",
     [
-        *({"key": KEY._replace(service=each)} for each in ("*", "@pay", "a/b", "")),
+        *({"key": KEY._replace(service=name)} for name in ("*", "@pay", "a/b", "")),
         {"dubbo_group": "*"},
         {"uses": ["dubbo", "sentinal"]},
         {"uses": []},
         {"provides": [], "consumes": []},
-        {"calls": [f"s{each}" for each in range(limits.ACCESS_GRANTS_MAX)]},
+        {"calls": [f"s{index}" for index in range(limits.ACCESS_GRANTS_MAX)]},
     ],
 )
 def test_unclear_needs_are_refused(change: dict[str, Any]) -> None:
@@ -67,21 +67,21 @@ def test_unclear_needs_are_refused(change: dict[str, Any]) -> None:
 def test_each_service_has_a_valid_role_of_its_own() -> None:
     """Dots, other characters and long names lead to no shared or refused name."""
     names = [("a.b", "c"), ("a", "b.c"), ("a", "b:c"), ("a", "订单"), ("a", "订单" * 40)]
-    roles = [least_role(EVERYTHING._replace(key=ServiceKey("prod", *each))) for each in names]
-    assert len({each.name for each in roles}) == len(names)
-    for each in roles:
-        assert decide_access(AccessState(tokens=ADMIN), SetRole(each), 0, BUILT_IN).change
+    roles = [least_role(EVERYTHING._replace(key=ServiceKey("prod", *name))) for name in names]
+    assert len({role.name for role in roles}) == len(names)
+    for role in roles:
+        assert decide_access(AccessState(tokens=ADMIN), SetRole(role), 0, BUILT_IN).change
 
 
 def test_a_thousand_services_have_roles_that_fit_into_one_response() -> None:
     """Roles that would not fit are refused, but an existing role can always shrink."""
 
     def state_of(needs: ServiceNeeds) -> AccessState:
-        keys = (KEY._replace(service=f"service-{each}") for each in range(1000))
+        keys = (KEY._replace(service=f"service-{index}") for index in range(1000))
         roles = (least_role(needs._replace(key=key)) for key in keys)
-        return AccessState(tokens=ADMIN, roles={each.name: each for each in roles})
+        return AccessState(tokens=ADMIN, roles={role.name: role for role in roles})
 
-    calls = [f"service-{each}" for each in range(5)]
+    calls = [f"service-{index}" for index in range(5)]
     usual = state_of(ServiceNeeds(KEY, calls, ["config", "sentinel", "telemetry"]))
     another = SetRole(least_role(EVERYTHING))
     assert decide_access(usual, another, 0, BUILT_IN).change

@@ -38,7 +38,11 @@ def test_the_oldest_events_are_forgotten_and_numbers_go_on() -> None:
     for time_ms in range(1, 6):
         events.note(time_ms, HERE, None, _entry(), b"", UPDATED)
     assert (events.first, events.last, len(events)) == (3, 5, 3)
-    assert [(number, each.time_ms) for number, each in events.after(0)] == [(3, 3), (4, 4), (5, 5)]
+    assert [(number, event.time_ms) for number, event in events.after(0)] == [
+        (3, 3),
+        (4, 4),
+        (5, 5),
+    ]
     assert [number for number, _ in events.after(4)] == [5]
     assert [number for number, _ in events.after(5)] == []
     assert [number for number, _ in events.newest()] == [5, 4, 3]

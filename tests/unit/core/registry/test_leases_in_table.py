@@ -63,7 +63,7 @@ def test_a_renewal_resets_the_ttl(table: SessionTable) -> None:
         gone += run(table, now, now + 14_000)
         now += 14_000
         table.renew(lease, now)
-    assert [each for _, each in gone] == [session]
+    assert [server_session for _, server_session in gone] == [session]
 
 
 def test_time_to_live_only_grows(table: SessionTable) -> None:
@@ -93,8 +93,8 @@ def test_leases_are_counted_among_the_sessions_of_a_shard(table: SessionTable) -
     lease = table.open_lease(session_of("l"), 0.0, 10_000)
     other = table.open_lease(session_of("m"), 0.0, 10_000)
     session = table.open(session_of("s"), 0.0)
-    for each in (lease, other, session):
-        table.claim(each, 0b1)
+    for server_session in (lease, other, session):
+        table.claim(server_session, 0b1)
     assert (table.counts.per_shard[0], table.counts.leases) == (3, 2)
     table.end(other)
     assert (table.counts.per_shard[0], table.counts.leases) == (2, 1)

@@ -87,9 +87,9 @@ def test_the_same_decision_is_forgotten_after_a_restore(monkeypatch: pytest.Monk
     shard.apply(registered("s", "b"), updated("operator", "b", any_owner=True, out_of_service=True))
     shard.apply(ended("s"))
     copy.state = restored(shard)
-    for each in (shard, copy):
-        each.apply(registered("s", "c"), updated("operator", "c", any_owner=True, weight=1.0))
-        assert list(each.state.services[ORDERS].decisions) == ["b", "c"]
+    for target in (shard, copy):
+        target.apply(registered("s", "c"), updated("operator", "c", any_owner=True, weight=1.0))
+        assert list(target.state.services[ORDERS].decisions) == ["b", "c"]
     assert digest_chunks(copy.state) == digest_chunks(shard.state)
 
 

@@ -46,7 +46,7 @@ def header(
 def test_runs_survive_the_wire(sent: list[Run]) -> None:
     """Concatenated runs decode to the same numbers, with entries that the WAL can write."""
     assert decode_runs(b"".join(map(encode_run, sent))) == [
-        (*run[:4], [LogEntry(run[0], each.epoch, each.revision, each.body) for each in run[4]])
+        (*run[:4], [LogEntry(run[0], item.epoch, item.revision, item.body) for item in run[4]])
         for run in sent
     ]
 

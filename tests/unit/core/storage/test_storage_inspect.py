@@ -65,8 +65,8 @@ def test_the_ending_is_that_of_recovery(segment: int) -> None:
     endings: list[LogEnding] = []
     for offset in range(pristine.size(name)):
         image = DiskImage()
-        for each in pristine.names():
-            image.append(each, [pristine.read(each)])
+        for file_name in pristine.names():
+            image.append(file_name, [pristine.read(file_name)])
         image.flip_bit(name, offset, 3)
         end = end_of(image)
         endings.append(end.ending)

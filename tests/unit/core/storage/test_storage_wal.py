@@ -112,12 +112,12 @@ def test_damage_that_a_later_record_proves_is_refused_and_kept() -> None:
     offset = SEGMENT_HEADER_BYTES + record_bytes
     damage(image, name, offset + record_bytes - 1)
     image.begin_life()
-    before = {each: image.read(each) for each in image.names()}
+    before = {file_name: image.read(file_name) for file_name in image.names()}
     for _ in range(2):
         with pytest.raises(CorruptionError) as caught:
             recover(image)
         assert (caught.value.segment, caught.value.offset, caught.value.shard) == (name, offset, 33)
-    assert {each: image.read(each) for each in image.names()} == before
+    assert {file_name: image.read(file_name) for file_name in image.names()} == before
 
 
 def test_damage_to_a_header_names_no_shard() -> None:
@@ -238,8 +238,8 @@ def test_release_ignores_concurrent_appends() -> None:
         if operation == "remove" and appending:
             entries = list(appending)
             appending.clear()
-            for one in entries:
-                await wal.append([one])
+            for log_entry in entries:
+                await wal.append([log_entry])
 
     disk = SimDisk(image, latency)
     records: list[WalRecord] = []

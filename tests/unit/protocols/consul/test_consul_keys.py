@@ -39,7 +39,9 @@ def test_keys_are_items(tmp_path: Path) -> None:
         await items.publish("app/sub/a.json", "{}", description="kept")
         created = await entry(http, "app/sub/a.json")
         await put(http, "app/sub/a.json", b"[]")
-        assert [each.description for each in await items.history("app/sub/a.json")] == ["kept"] * 2
+        assert [version.description for version in await items.history("app/sub/a.json")] == [
+            "kept"
+        ] * 2
         assert (await entry(http, "app/sub/a.json"))["CreateIndex"] == created["ModifyIndex"]
         await put(http, "app/a b%3F")
 
@@ -148,7 +150,9 @@ def test_locks(tmp_path: Path) -> None:
 
         await http.put(f"/v1/session/destroy/{first}")
         assert "Session" not in await entry(http, "lock")
-        assert [each["ID"] for each in (await http.get("/v1/session/list")).json()] == [second]
+        assert [
+            listed_session["ID"] for listed_session in (await http.get("/v1/session/list")).json()
+        ] == [second]
         assert (await http.put(f"/v1/kv/free?acquire={first}")).status_code == 500
         for method in ("GET", "DELETE", "PUT"):
             await http.request(method, "/v1/kv/lock")
@@ -189,24 +193,32 @@ def test_key_rights_secrets_and_approval(tmp_path: Path) -> None:
         await put(http, "app/plain", b"1")
         author = (await items.get("app/plain")).author
         assert token.split("_")[1] in author
-        assert [each["Key"] for each in (await http.get("/v1/kv/?recurse")).json()] == ["app/plain"]
+        assert [stored["Key"] for stored in (await http.get("/v1/kv/?recurse")).json()] == [
+            "app/plain"
+        ]
         assert (await http.get("/v1/kv/?keys")).json() == ["app/password", "app/plain"]
         for method, path in (
             *(("GET", "other"), ("PUT", "other"), ("DELETE", "?recurse")),
             *(("GET", "app/password"), ("PUT", "app/big")),
         ):
             assert (await http.request(method, f"/v1/kv/{path}")).status_code == 403
-        assert [each.name for each in await items.proposals()] == ["app/big"]
+        assert [proposal.name for proposal in await items.proposals()] == ["app/big"]
         assert len(await items.items()) == 3
 
         await put(http, "app/password", b"changed")
         assert (await items.get("app/password")).secret
         assert (await http.get(f"/v1/kv/app/password?raw&token={ADMIN.text}")).text == "changed"
         entries = (await served.node.cluster_client.audit("", "", 100)).entries
-        noted = {(each.who, each.action) for each in entries if each.way == "consul"}
+        noted = {
+            (audit_entry.who, audit_entry.action)
+            for audit_entry in entries
+            if audit_entry.way == "consul"
+        }
         assert {(author, "publish"), (author, "propose")} <= noted
         assert "read-secret" in {action for _, action in noted}
-        assert "changed" not in str([each.changes for each in entries if "password" in each.target])
+        assert "changed" not in str(
+            [audit_entry.changes for audit_entry in entries if "password" in audit_entry.target]
+        )
 
     with_protocols(tmp_path, "consul", body, GUARDED | {"config.keys": "ab" * 32})
 

@@ -31,7 +31,7 @@ async def get(http: httpx.AsyncClient, path: str) -> Any:
 
 
 async def passing(http: httpx.AsyncClient, name: str = "web") -> list[str]:
-    return [each["Service"]["ID"] for each in await get(http, f"health/service/{name}?passing")]
+    return [entry["Service"]["ID"] for entry in await get(http, f"health/service/{name}?passing")]
 
 
 async def after(http: httpx.AsyncClient, url: str, path: str, body: object = None) -> Any:
@@ -58,7 +58,7 @@ def test_names_in_any_case(tmp_path: Path) -> None:
             ("agent/service/deregister/web", None, ["WEB"]),
             ("agent/service/deregister/WEB", None, []),
         ):
-            assert [each["ServiceName"] for each in await after(http, url, path, sent)] == wanted
+            assert [entry["ServiceName"] for entry in await after(http, url, path, sent)] == wanted
 
     with_protocols(tmp_path, "consul", body)
 
@@ -92,7 +92,7 @@ def test_node_checks_apply_to_all_services(tmp_path: Path) -> None:
         await put(http, "agent/service/register", WEB | {"ID": "a"})
         await put(http, "agent/check/register", {"Name": "disk", "TTL": "1h"})
         await put(http, "agent/service/register?replace-existing-checks", WEB | {"ID": "b"})
-        assert [each.healthy for each in await served.registry.get("web")] == [False, False]
+        assert [instance.healthy for instance in await served.registry.get("web")] == [False, False]
         [check] = await get(http, "health/state/critical")
         assert (check["CheckID"], check["ServiceID"]) == ("disk", "")
         assert await get(http, "health/checks/web") == []
@@ -147,9 +147,13 @@ def test_external_nodes(tmp_path: Path) -> None:
         assert (ours.host, ours.status.name) == ("10.0.0.6", "UP")
         await put(http, "catalog/deregister", {"Node": "db1", "ServiceID": "db"})
         assert (await get(http, "catalog/node/db1"))["Services"] == {}
-        assert [each["CheckID"] for each in await get(http, "health/node/DB1")] == ["up"]
+        assert [node_check["CheckID"] for node_check in await get(http, "health/node/DB1")] == [
+            "up"
+        ]
         await put(http, "catalog/deregister", {"Node": "db1"})
-        assert [each["Node"] for each in await get(http, "catalog/nodes")] == ["agent-127.0.0.1"]
+        assert [catalog_node["Node"] for catalog_node in await get(http, "catalog/nodes")] == [
+            "agent-127.0.0.1"
+        ]
 
     with_protocols(tmp_path, "consul", body)
 
@@ -209,6 +213,6 @@ def test_odd_addresses_and_ports(tmp_path: Path) -> None:
             await put(http, "agent/service/register", WEB | {"Address": address, "Port": port})
             [entry] = await get(http, "health/service/web?passing")
             assert (entry["Service"]["Address"], entry["Service"]["Port"]) == (address, port)
-            assert [each.weight for each in await served.registry.get("web")] == [0]
+            assert [instance.weight for instance in await served.registry.get("web")] == [0]
 
     with_protocols(tmp_path, "consul", body)

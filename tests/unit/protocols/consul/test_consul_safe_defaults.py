@@ -28,7 +28,7 @@ async def findings_of(served: Served) -> list[tuple[str, str]]:
     facts = health_pb2.NodeFacts(settings={"consul.port": "1", "consul.namespace": "default"})
     visit = DoctorVisit([served.registry], Mock(), {1: facts}, 0)
     assert CAPABILITY.doctor is not None
-    return [(each.level, each.detail) async for each in CAPABILITY.doctor()(visit)]
+    return [(finding.level, finding.detail) async for finding in CAPABILITY.doctor()(visit)]
 
 
 async def delete_tree(http: httpx.AsyncClient, prefix: str, form: str) -> httpx.Response:
@@ -48,7 +48,7 @@ def test_a_recursive_delete_removes_only_consuls_keys(
         http, items = served.http["consul"], served.registry.configuration
 
         async def names() -> set[str]:
-            return {each.name for each in await items.items(group=group)}
+            return {item.name for item in await items.items(group=group)}
 
         others = {"@orders/notes", *(["application.txt"] if group == "default" else [])}
         for name in ("application.txt", "@orders/notes"):
@@ -79,7 +79,7 @@ def test_a_recursive_delete_removes_keys_without_a_label(form: str, tmp_path: Pa
         http, items = served.http["consul"], served.registry.configuration
 
         async def names() -> set[str]:
-            return {each.name for each in await items.items()}
+            return {item.name for item in await items.items()}
 
         for name in ("app/a", "app/b/c", "db/a", "flat"):
             await items.publish(name, "x")
@@ -131,7 +131,7 @@ def test_a_catalog_checks_definition_is_run_or_refused(owner: str, tmp_path: Pat
 
         async def passing() -> set[str]:
             listed = (await http.get("/v1/health/service/db?passing")).json()
-            return {each["Node"]["Node"] for each in listed}
+            return {entry["Node"]["Node"] for entry in listed}
 
         dead, barred = ({"TCP": f"127.0.0.{host}:{port}", "Interval": "0s"} for host in (1, 2))
         refused = await register("barred", barred)

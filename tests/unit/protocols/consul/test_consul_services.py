@@ -33,7 +33,9 @@ async def get(http: httpx.AsyncClient, path: str, **query: str) -> Any:
 
 
 async def statuses(http: httpx.AsyncClient, service: str = "web") -> dict[str, str]:
-    return {each["CheckID"]: each["Status"] for each in await get(http, f"health/checks/{service}")}
+    return {
+        check["CheckID"]: check["Status"] for check in await get(http, f"health/checks/{service}")
+    }
 
 
 def index_of(response: httpx.Response) -> int:
@@ -57,7 +59,7 @@ def test_agents_are_separate_and_durable(tmp_path: Path) -> None:
         await put(http, "agent/service/deregister/web")
         assert (await http.put("/v1/agent/service/deregister/web")).status_code == 404
         assert await get(http, "agent/services") == {}
-        assert [each.id for each in await served.registry.get("web")] == ["web@127.0.0.2"]
+        assert [instance.id for instance in await served.registry.get("web")] == ["web@127.0.0.2"]
         assert await get(http, "status/peers") == [await get(http, "status/leader")] != [""]
 
     with_protocols(tmp_path, "consul", register)
@@ -219,7 +221,9 @@ def test_catalog_writes(tmp_path: Path) -> None:
         assert len(await get(http, "health/service/db?passing&node-meta=external:true")) == 1
         assert list((await get(http, "catalog/node/db1"))["Services"]) == ["db"]
         await put(http, "catalog/deregister", {"Node": "db1"})
-        assert [each["Node"] for each in await get(http, "catalog/nodes")] == ["agent-127.0.0.1"]
+        assert [catalog_node["Node"] for catalog_node in await get(http, "catalog/nodes")] == [
+            "agent-127.0.0.1"
+        ]
 
     with_protocols(tmp_path, "consul", body)
 
@@ -324,12 +328,12 @@ def test_waiting_query_follows_narrowed_rights(tmp_path: Path) -> None:
         url = "/v1/catalog/services"
         url += f"?index={index_of(await http.get(url))}&wait=5m"
         waiting = []
-        for each in (ADMIN.text, token):
-            waiting.append(asyncio.create_task(http.get(f"{url}&token={each}")))
+        for secret in (ADMIN.text, token):
+            waiting.append(asyncio.create_task(http.get(f"{url}&token={secret}")))
             await http.get(f"{url.removesuffix('5m')}50ms")
         await access.set_role("wide", [("default", "web", ["read"])])
         await put(http, "agent/service/register", {"Name": "hidden"})
-        assert [(await each).json() for each in waiting] == [{"hidden": []}, {}]
+        assert [(await task).json() for task in waiting] == [{"hidden": []}, {}]
 
     with_protocols(tmp_path, "consul", body, GUARDED)
 

@@ -27,17 +27,17 @@ def test_lists_are_empty_whatever_is_stored(
             found = {path: await http.get(f"/v1/{path}") for path in TOKENLESS_READS}
             return {
                 path: (
-                    each.status_code,
-                    each.text.split(":")[0],
-                    each.headers.get("x-consul-index"),
+                    response.status_code,
+                    response.text.split(":")[0],
+                    response.headers.get("x-consul-index"),
                 )
-                for path, each in found.items()
+                for path, response in found.items()
             }
 
         before = await answers()
         # Unlike Consul's, these answers must not look like a service without instances.
         lookups = {f"{e}/service/web": (403, "Permission denied") for e in ("catalog", "health")}
-        assert {path: each[:2] for path, each in before.items()} == TOKENLESS_READS | lookups
+        assert {path: answer[:2] for path, answer in before.items()} == TOKENLESS_READS | lookups
         waiting = asyncio.create_task(http.get("/v1/catalog/services?index=1"))
         web = {"Name": "web", "Port": 80}
         assert (await http.put("/v1/agent/service/register", json=web)).status_code == 403

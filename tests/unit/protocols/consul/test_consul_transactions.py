@@ -22,7 +22,7 @@ def op(verb: str, key: str, value: bytes = b"", **fields: object) -> dict[str, o
 async def results(http: httpx.AsyncClient, *operations: object) -> list[Any]:
     response = await http.put("/v1/txn", json=operations)
     assert response.status_code == 200, response.text
-    return [each["KV"] for each in response.json()["Results"]]
+    return [result["KV"] for result in response.json()["Results"]]
 
 
 def test_all_or_nothing(tmp_path: Path) -> None:
@@ -42,7 +42,7 @@ def test_all_or_nothing(tmp_path: Path) -> None:
         stale = op("cas", "t/a", Index=state["ModifyIndex"])
         refused = await http.put("/v1/txn", json=[op("delete", "t/b"), stale, op("get", "none")])
         assert refused.status_code == 409
-        assert [each["OpIndex"] for each in refused.json()["Errors"]] == [1, 2]
+        assert [error["OpIndex"] for error in refused.json()["Errors"]] == [1, 2]
         assert await results(http, op("get", "t/b")) == [b]
 
         held = (await http.put("/v1/session/create")).json()["ID"]
@@ -61,11 +61,13 @@ def test_one_of_concurrent_transactions_wins(tmp_path: Path) -> None:
     async def body(served: Served) -> None:
         http = served.http["consul"]
         sent = ([op("cas", key, b"%d" % n) for key in "abc"] for n in range(4))
-        answers = await asyncio.gather(*(http.put("/v1/txn", json=each) for each in sent))
-        winner = b"%d" % [each.status_code for each in answers].index(200)
-        assert sorted(each.status_code for each in answers) == [200, 409, 409, 409]
+        answers = await asyncio.gather(
+            *(http.put("/v1/txn", json=operations) for operations in sent)
+        )
+        winner = b"%d" % [response.status_code for response in answers].index(200)
+        assert sorted(response.status_code for response in answers) == [200, 409, 409, 409]
         found = await results(http, op("get-tree", ""))
-        assert [b64decode(each["Value"]) for each in found] == [winner] * 3
+        assert [b64decode(entry["Value"]) for entry in found] == [winner] * 3
 
     with_protocols(tmp_path, "consul", body)
 
@@ -83,7 +85,7 @@ def test_rights_in_a_transaction(tmp_path: Path) -> None:
         for denied in (op("get", "other"), op("set", "other"), op("delete-tree", "")):
             assert (await http.put("/v1/txn", json=[denied])).status_code == 403
         found = await results(http, op("get-tree", ""))
-        assert [each["Key"] for each in found] == ["app/a", "app/b"]
+        assert [entry["Key"] for entry in found] == ["app/a", "app/b"]
 
     with_protocols(tmp_path, "consul", body, GUARDED)
 
@@ -153,9 +155,9 @@ def test_a_fence_may_be_secret_and_is_no_change(tmp_path: Path) -> None:
         http, items = served.http["consul"], served.registry.configuration
         await items.publish("password", "hidden", secret=True)
         await results(http, op("get", "password"), *(op("set", f"k{n}") for n in range(100)))
-        assert [(each.version, each.secret) for each in await items.history("password")] == [
-            (1, True)
-        ]
+        assert [
+            (version.version, version.secret) for version in await items.history("password")
+        ] == [(1, True)]
 
     with_protocols(tmp_path, "consul", body, {"config.keys": "5a" * 32})
 

@@ -36,7 +36,7 @@ async def ask(
 
 
 def texts(section: list) -> set[str]:
-    return {each.to_text() for records in section for each in records}
+    return {record.to_text() for records in section for record in records}
 
 
 async def until_answer(served: Served, name: str, wanted: set[str]) -> None:
@@ -170,7 +170,7 @@ def test_a_connection_may_split_and_pipeline_its_queries(tmp_path: Path) -> None
     async def body(served: Served) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", served.ports["dns"])
         queries = [dns.message.make_query("ssg", "SOA", id=number) for number in (1, 2, 3)]
-        first, *others = (each.to_wire(prepend_length=True) for each in queries)
+        first, *others = (message.to_wire(prepend_length=True) for message in queries)
         for byte in b"\0\0\0\1x" + first:
             writer.write(bytes([byte]))
             await asyncio.sleep(0)

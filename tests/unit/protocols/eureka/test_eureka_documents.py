@@ -51,7 +51,7 @@ def assert_readable(instance: model_pb2.Instance) -> None:
     assert all(isinstance(info[name], str) for name in info.keys() - set(OBJECTS))
     assert info.keys() <= {*TEXTS, *OBJECTS}
     assert info["status"] in STATUSES
-    assert all(isinstance(each, str) for each in info["metadata"].values())
+    assert all(isinstance(value, str) for value in info["metadata"].values())
     assert "@class" not in info["metadata"]
     center = info["dataCenterInfo"]
     assert ("metadata" in center) == center["@class"].endswith("AmazonInfo")
@@ -129,7 +129,7 @@ def test_deltas_lead_every_client_to_the_full_list(steps: list[tuple[str, str, A
                 if listed.action == "DELETED":
                     del client[listed.app, listed.instance.id]
             assert client == {(e.app, e.instance.id): e.status for e in applications.all()}
-            assert client.keys() == {(each.upper(), name) for each, name in stored}
+            assert client.keys() == {(app.upper(), name) for app, name in stored}
             assert hash_of(Counter(client.values())) == applications.hash
         elif what is not None:
             stored.add((service, name))

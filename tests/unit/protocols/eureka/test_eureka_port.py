@@ -87,7 +87,7 @@ def test_a_renewal_says_404_when_the_client_must_register(tmp_path: Path) -> Non
         lease = {"renewalIntervalInSecs": 1, "durationInSecs": 1}
         await http.post("/eureka/apps/WEB", json=info("web", "silent", leaseInfo=lease))
         await http.post("/eureka/apps/WEB", json=info("web", "a"))
-        assert [await renew("a", each) for each in (999, 1000, 1001)] == [200, 200, 404]
+        assert [await renew("a", dirty_ms) for dirty_ms in (999, 1000, 1001)] == [200, 200, 404]
         await http.post(
             "/eureka/apps/WEB", json=info("web", "a", lastDirtyTimestamp=5, status="DOWN")
         )
@@ -133,7 +133,7 @@ def test_an_override_is_the_operators_switch(tmp_path: Path) -> None:
         while (await http.put("/eureka/apps/WEB/ours/status?value=OUT_OF_SERVICE")).is_error:
             await asyncio.sleep(0.01)
         assert (await read(http, "instances/ours"))["status"] == "STARTING"
-        assert [each.enabled for each in await served.registry.get("web")] == [True, False]
+        assert [instance.enabled for instance in await served.registry.get("web")] == [True, False]
 
     with_protocols(tmp_path, "eureka", body)
 
@@ -252,8 +252,8 @@ def test_empty_answers_keep_their_order_and_headers(tmp_path: Path) -> None:
         )
         answers = (await reader.read()).split(b"HTTP/1.1 ")[1:]
         writer.close()
-        assert [each[:3] for each in answers] == [b"204", b"200", b"404", b"200"]
-        assert all(b"\r\ndate: " in each and b"nosniff\r\n" in each for each in answers)
+        assert [answer[:3] for answer in answers] == [b"204", b"200", b"404", b"200"]
+        assert all(b"\r\ndate: " in answer and b"nosniff\r\n" in answer for answer in answers)
         assert b"content-length" not in answers[0]
         assert answers[1].endswith(b"content-length: 0\r\n\r\n")
         assert answers[3].endswith(b"connection: close\r\n\r\n")
@@ -292,7 +292,7 @@ def test_a_client_without_a_port_registers(tmp_path: Path) -> None:
             assert (await http.post("/eureka/apps/JOB", json=sent)).status_code == 204
             listed = await read(http, "apps/JOB/i")
             assert (listed["port"]["$"], listed["status"]) == (port, "UP")
-            assert [each.available for each in await served.registry.get("job")] == [False]
+            assert [instance.available for instance in await served.registry.get("job")] == [False]
 
     with_protocols(tmp_path, "eureka", body)
 

@@ -38,7 +38,10 @@ def test_the_controllers_instances_are_not_probed(tmp_path: Path) -> None:
         http = served.http["nacos"]
 
         async def probed() -> dict[int, bool]:
-            return {each.port: bool(each.checks) for each in await served.registry.get("pods")}
+            return {
+                instance.port: bool(instance.checks)
+                for instance in await served.registry.get("pods")
+            }
 
         await controller_registers(http, "pods", 1001)
         await http.put("/nacos/v1/ns/service?serviceName=pods&protectThreshold=0.5")
@@ -51,7 +54,11 @@ def test_the_controllers_instances_are_not_probed(tmp_path: Path) -> None:
             form = {"clusterName": cluster, "healthChecker": f'{{"type":"{kind}"}}'}
             assert (await http.put(f"{CLUSTER}?serviceName=pods", data=form)).text == "ok"
         assert await probed() == {1001: True, 1002: True, 1003: False}
-        assert sorted(each.weight for each in await served.registry.get("pods")) == [100, 100, 300]
+        assert sorted(instance.weight for instance in await served.registry.get("pods")) == [
+            100,
+            100,
+            300,
+        ]
 
     with_nacos(tmp_path, body)
 

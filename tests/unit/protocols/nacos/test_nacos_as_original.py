@@ -69,7 +69,7 @@ def test_large_metadata_is_limited_by_a_setting(tmp_path: Path, is_raised: bool)
         http = served.http["nacos"]
         for count in (800, 3000):
             names = [f"findOrdersByCustomer{n}" for n in range(count)]
-            metadata = {"methods": ",".join(names)} | {f"{each}.timeout": "1" for each in names}
+            metadata = {"methods": ",".join(names)} | {f"{name}.timeout": "1" for name in names}
             form = {"serviceName": "wide", "ip": "127.0.0.2", "port": "1"}
             response = await http.post(INSTANCE, data=form | {"metadata": json.dumps(metadata)})
             if count == 800 or is_raised:
@@ -92,7 +92,9 @@ def test_a_persistent_instance_is_probed_or_refused(tmp_path: Path, probes: str)
             form = {"serviceName": "db", "port": closed.getsockname()[1], "ephemeral": "false"}
             assert (await http.post(INSTANCE, data=form | {"ip": "127.0.0.1"})).text == "ok"
             barred = await http.post(INSTANCE, data=form | {"ip": "127.0.0.2"})
-            checks = {each.host: len(each.checks) for each in await served.registry.get("db")}
+            checks = {
+                instance.host: len(instance.checks) for instance in await served.registry.get("db")
+            }
             if probes == "false":
                 assert checks == {"127.0.0.1": 0, "127.0.0.2": 0}
                 return
@@ -115,7 +117,7 @@ def test_doctor_names_persistent_instances_without_a_probe(tmp_path: Path) -> No
         async def details() -> list[str]:
             facts = await served.node.health.facts(HealthRequest(depth=HEALTH_DOCTOR))
             visit = DoctorVisit([served.registry], Mock(), {1: facts}, 0)
-            return [each.detail async for each in doctor.check(visit)]
+            return [finding.detail async for finding in doctor.check(visit)]
 
         assert await details() == ["default/default/db 127.0.0.2:80"]
         form = {"serviceName": "db", "clusterName": "DEFAULT", "healthChecker": '{"type":"NONE"}'}
@@ -164,7 +166,7 @@ def test_parameters_and_addresses_keep_nacoss_meaning(tmp_path: Path) -> None:
             at = {"serviceName": "s", "ip": ip, "port": " 80 ", "metadata": "null"}
             assert (await http.post(INSTANCE, data=at)).text == "ok"
         listed = await hosts(http, "s", healthyOnly="0")
-        assert [each["ip"] for each in listed] == ["[2001:db8::1]", "2001:db8::2"]
+        assert [host["ip"] for host in listed] == ["[2001:db8::1]", "2001:db8::2"]
         assert (await served.registry.get("s"))[0].host == "2001:db8::1"
         for version, word, count in ((1, "0", 1), (1, "y", 2), (1, "1", 1), (2, "1", 2)):
             await http.put(f"/nacos/v{version}/ns/instance", data=at | {"enabled": word})

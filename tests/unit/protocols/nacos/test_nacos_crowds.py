@@ -119,7 +119,7 @@ def test_no_push_is_repeated_while_its_acknowledgement_may_be_queued(
         port = served.ports["nacos"]
         async with connected(port) as busy, connected(port) as _idle:
             asked = await held.hold(busy)
-            queued = [each.session for each in held.queue.waiting]  # type: ignore[attr-defined]
+            queued = [reader.session for reader in held.queue.waiting]  # type: ignore[attr-defined]
             swept.clear()
             while len(swept) < 6:
                 await asyncio.sleep(0.01)

@@ -167,7 +167,7 @@ def test_a_cold_node_lets_an_unsettled_python_client_listen_later(
             async def changed() -> list[str]:
                 listened = listening_to(a=md5("one"))
                 answer = await client.ok("ConfigBatchListenRequest", configListenContexts=listened)
-                return [each["dataId"] for each in answer["changedConfigs"]]
+                return [config["dataId"] for config in answer["changedConfigs"]]
 
             assert await changed() == []
             assert (await client.pushed())["dataId"] == "a"
@@ -264,10 +264,10 @@ def test_subscribers_see_the_instances_of_every_protocol(tmp_path: Path) -> None
             await served.registry.register("orders", host="127.0.0.3", port=1002)
             third = await client.until_pushed([1001, 1002])
             assert (third["name"], third["groupName"]) == ("orders", "DEFAULT_GROUP")
-            times = [each["lastRefTime"] for each in (first["serviceInfo"], second, third)]
+            times = [info["lastRefTime"] for info in (first["serviceInfo"], second, third)]
             assert times[0] < times[1] < times[2]
             query = await client.ok("ServiceQueryRequest", cluster="DEFAULT", **names)
-            assert [each["weight"] for each in query["serviceInfo"]["hosts"]] == [1.0]
+            assert [host["weight"] for host in query["serviceInfo"]["hosts"]] == [1.0]
             listed = await client.ok("ServiceListRequest", pageNo=0, pageSize=2**31 - 1)
             assert (listed["count"], listed["serviceNames"]) == (1, ["orders"])
             await client.deregister("orders", 1001)
@@ -355,8 +355,8 @@ def test_a_client_that_asks_once_is_made_to_repeat_a_failed_request(
                 clients.append(client)
             with pytest.raises(grpc.aio.AioRpcError):
                 await asyncio.wait_for(clients.pop().pushed(), 60)
-            for each in clients:
-                await each.ok("HealthCheckRequest")
+            for nacos_client in clients:
+                await nacos_client.ok("HealthCheckRequest")
 
     with_nacos(tmp_path, body)
 
@@ -396,8 +396,8 @@ def test_a_push_is_repeated_until_acknowledged(
     async def body(served: Served) -> None:
         port = served.ports["nacos"]
         async with connected(port) as one, connected(port) as two:
-            for each in (one, two):
-                await each.ok("SubscribeServiceRequest", serviceName="s", subscribe=True)
+            for client in (one, two):
+                await client.ok("SubscribeServiceRequest", serviceName="s", subscribe=True)
             assert await one.pushed(acknowledge=False) == await one.pushed()
             await two.pushed()
             await one.register("s", 1001)
@@ -415,14 +415,14 @@ def test_a_batch_replaces_the_connections_instances(tmp_path: Path) -> None:
 
             async def batch(*ports: int) -> list[int]:
                 metadata = {"methods": "m" * 4000}
-                listed = [{"ip": "127.0.0.2", "port": each, "metadata": metadata} for each in ports]
+                listed = [{"ip": "127.0.0.2", "port": port, "metadata": metadata} for port in ports]
                 await client.ok("BatchInstanceRequest", serviceName=name, instances=listed)
                 await until_ports(http, name, sorted(ports))
                 query = await client.ok("ServiceQueryRequest", serviceName=name)
-                return sorted(each["port"] for each in query["serviceInfo"]["hosts"])
+                return sorted(host["port"] for host in query["serviceInfo"]["hosts"])
 
             assert await batch(0, 1001, 1001) == [0, 1001, 1001]
-            assert sum(each.available for each in await served.registry.get(name)) == 2
+            assert sum(instance.available for instance in await served.registry.get(name)) == 2
             assert await batch(*range(1001, 1401)) == list(range(1001, 1401))
             assert await batch() == []
 
@@ -453,7 +453,7 @@ def test_instances_end_with_their_connection(tmp_path: Path) -> None:
             await python.deregister("s", 1001)
             # This client stops before it has registered again.
             await other.deregister("s", 1004)
-            assert [each.port for each in await served.registry.get("s")] == [kept]
+            assert [instance.port for instance in await served.registry.get("s")] == [kept]
 
     with_nacos(tmp_path, body)
 
@@ -468,7 +468,7 @@ def test_an_open_connection_keeps_its_instance(tmp_path: Path) -> None:
             await new.register("s", 1001, metadata={"v": "2"})
             await old.deregister("s", 1001)
             await old.deregister("s", 1001)
-            assert [each["metadata"] for each in await hosts(http, "s")] == [{"v": "2"}]
+            assert [host["metadata"] for host in await hosts(http, "s")] == [{"v": "2"}]
             target = {"serviceName": "s", "ip": "127.0.0.2", "port": "1001"}
             assert (await http.delete("/nacos/v1/ns/instance", params=target)).text == "ok"
             await until_ports(http, "s", [1001])
@@ -490,7 +490,7 @@ def test_a_stopping_node_removes_nothing(tmp_path: Path) -> None:
                 await client.pushed()
 
     async def second(served: Served) -> None:
-        assert [each["port"] for each in await hosts(served.http["nacos"], "s")] == [1001]
+        assert [host["port"] for host in await hosts(served.http["nacos"], "s")] == [1001]
 
     run_clients(first())
     with_nacos(tmp_path, second)
@@ -744,7 +744,9 @@ def test_the_port_uses_the_nodes_certificate(tmp_path: Path) -> None:
 
 
 def listening_to(**md5s: str) -> list[dict[str, str]]:
-    return [{"dataId": name, "group": "DEFAULT_GROUP", "md5": each} for name, each in md5s.items()]
+    return [
+        {"dataId": name, "group": "DEFAULT_GROUP", "md5": digest} for name, digest in md5s.items()
+    ]
 
 
 def test_a_full_node_sends_clients_on(
@@ -769,13 +771,13 @@ def test_a_full_node_sends_clients_on(
             await served.registry.configuration.publish("a", "1")
             assert (await client.pushed())["dataId"] == "a"
             changed = (await client.ok(listen, configListenContexts=both))["changedConfigs"]
-            assert [each["dataId"] for each in changed] == ["a"]
+            assert [item["dataId"] for item in changed] == ["a"]
             polled = await http.post("/nacos/v1/cs/configs/listener", data=form)
             assert polled.text == "a%02DEFAULT_GROUP%01"
         async with connected(served.ports["nacos"]) as client:
             await client.ok(listen, configListenContexts=listening_to(b=""))
             changed = (await client.ok(listen, configListenContexts=both))["changedConfigs"]
-            assert [each["dataId"] for each in changed] == ["a"]
+            assert [item["dataId"] for item in changed] == ["a"]
         assert caplog.text.count("cannot follow") == 1
 
     with_nacos(tmp_path, body, {"limits.followed_max": "1"})
@@ -830,7 +832,7 @@ def test_a_publish_waits_for_a_listener(tmp_path: Path) -> None:
             is_named = asyncio.Event()
 
             def on_progress(delivery: Delivery) -> None:
-                if [each.client_name for each in delivery.lacking] == ["shop (Nacos)"]:
+                if [subscriber.client_name for subscriber in delivery.lacking] == ["shop (Nacos)"]:
                     is_named.set()
 
             waiting = wait_for_programs(served.registry, "a", "default", 60, on_progress)
@@ -874,7 +876,7 @@ def test_a_listener_that_read_a_deletion_is_not_behind(tmp_path: Path) -> None:
             await client.pushed()
             await client.ask("ConfigQueryRequest", dataId="a")
             found = (await centre.followers("a")).subscribers
-            [row] = (each for each in found if each.client_name == "Nacos client")
+            [row] = (subscriber for subscriber in found if subscriber.client_name == "Nacos client")
             assert (row.version, row.behind_s) == (0, 0)
 
     with_nacos(tmp_path, body)

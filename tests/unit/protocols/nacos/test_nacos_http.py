@@ -112,7 +112,7 @@ def test_beats_keep_an_instance_healthy(tmp_path: Path) -> None:
         assert answer == {"clientBeatInterval": 500, "code": 10200, "lightBeatEnabled": False}
         while await hosts(http, "orders", healthyOnly="true"):
             await asyncio.sleep(0.05)
-        assert [each["healthy"] for each in await hosts(http, "orders")] == [False]
+        assert [host["healthy"] for host in await hosts(http, "orders")] == [False]
         assert (await http.put(BEAT, params=ORDERS)).json()["code"] == 10200
         [revived] = await hosts(http, "orders")
         assert (revived["healthy"], revived["metadata"]) == (True, times)
@@ -130,7 +130,7 @@ def test_a_java_client_does_not_register_as_a_copy(tmp_path: Path) -> None:
         await http.put(BEAT, data={"serviceName": "orders", "beat": beat}, headers=java)
         form = ORDERS | {"port": "1003", "metadata": json.dumps(metadata)}
         await http.post("/nacos/v1/ns/instance", data=form, headers=java)
-        assert [each["metadata"] for each in await hosts(http, "orders")] == [{"team": "x"}] * 2
+        assert [host["metadata"] for host in await hosts(http, "orders")] == [{"team": "x"}] * 2
 
     with_nacos(tmp_path, body)
 
@@ -144,7 +144,7 @@ def test_any_instance_is_changed_by_its_address(tmp_path: Path) -> None:
         await until_ports(http, "orders", [1001])
         assert (await http.put(INSTANCE, data=ORDERS | {"enabled": "false"})).text == "ok"
         assert await hosts(http, "orders") == []
-        assert [each.enabled for each in await served.registry.get("orders")] == [False]
+        assert [instance.enabled for instance in await served.registry.get("orders")] == [False]
         assert (await get(http, "/nacos/v1/ns/catalog/instances", ORDERS))["count"] == 1
         assert (await http.delete(INSTANCE, params=ORDERS)).text == "ok"
         assert (await http.put(INSTANCE, data=ORDERS | {"weight": "2"})).status_code == 404
@@ -180,14 +180,14 @@ def test_items_have_the_centres_history(tmp_path: Path) -> None:
         ours = await centre.get("a.json")
         assert (ours.description, dict(ours.labels)) == ("numbers", {"team": "x"})
         page = await get(http, HISTORY, item("a.json", search="accurate"))
-        assert [(each["id"], each["opType"]) for each in page["pageItems"]] == [
+        assert [(page_item["id"], page_item["opType"]) for page_item in page["pageItems"]] == [
             ("2", "U"),
             ("1", "I"),
         ]
         assert (await get(http, HISTORY, item("a.json", nid="1")))["content"] == "[1]"
         assert (await get(http, f"{HISTORY}/previous", item("a.json")))["content"] == "[1]"
         found = await get(http, CONFIGS, {"search": "blur", "dataId": "*.json", "group": ""})
-        assert [(each["group"], each["content"]) for each in found["pageItems"]] == [
+        assert [(page_item["group"], page_item["content"]) for page_item in found["pageItems"]] == [
             ("DEFAULT_GROUP", "[2]")
         ]
 
@@ -260,13 +260,15 @@ def test_the_centres_rules_hold_for_nacos_clients(tmp_path: Path) -> None:
                 denied = await http.get(path, params=item(name, **ann, **more))
                 assert denied.status_code == 403
         listed = await get(http, CONFIGS, {"search": "blur", **ann})
-        contents = [(each["dataId"], each["content"]) for each in listed["pageItems"]]
+        contents = [
+            (page_item["dataId"], page_item["content"]) for page_item in listed["pageItems"]
+        ]
         assert contents == [("app-a", "1"), ("app-db", "")]
         guess = item("app-db", content="x", casMd5="0", **ann)
         assert (await http.post(CONFIGS, data=guess)).status_code == 403
         names = ("app-a", "app-db", "other")
         mixed = await poll(
-            http, "".join(f"{each}\x02DEFAULT_GROUP\x02\x01" for each in names), **ann
+            http, "".join(f"{data_id}\x02DEFAULT_GROUP\x02\x01" for data_id in names), **ann
         )
         assert mixed.text == "app-a%02DEFAULT_GROUP%01"
 
@@ -279,7 +281,7 @@ def test_the_centres_rules_hold_for_nacos_clients(tmp_path: Path) -> None:
         await access.set_role("gate", [("default", "app-*", ["config-approve"])])
         proposed = await http.post(CONFIGS, data=item("app-a", content="2", **ann))
         assert (proposed.status_code, "proposal" in proposed.text) == (409, True)
-        assert [each.version.author for each in await centre.proposals()] == ["ann"]
+        assert [proposal.version.author for proposal in await centre.proposals()] == ["ann"]
         assert (await centre.get("app-a")).text == "1"
 
         waiting = asyncio.create_task(poll(http, "app-z\x02DEFAULT_GROUP\x02\x01", **ann))

@@ -92,7 +92,7 @@ def test_old_tokens_work_only_for_imported_users_and_until_the_finish(tmp_path: 
         assert "our own tickets" in await stop_issuing(served.registry)
         while not (ticket := await _ticket(served, "nacos")).startswith("sst."):
             await asyncio.sleep(0.02)
-        assert [await _status(served, each) for each in (ticket, issued, good)] == [200] * 3
+        assert [await _status(served, token) for token in (ticket, issued, good)] == [200] * 3
         assert await _status(served, old_token("shop", 86_400)) == 403
 
     async def after_restart(served: Served) -> None:
@@ -110,8 +110,11 @@ def test_a_new_password_or_disabling_ends_old_tokens(tmp_path: Path) -> None:
         access = AccessAdministration(served.registry)
         await access.set_user("shop", disabled=True)
         await access.set_user("nacos", password="a much better one")
-        assert [await _status(served, old_token(each)) for each in PASSWORDS] == [403, 403]
-        assert [(await _log_in(served, each)).status_code for each in PASSWORDS] == [403, 403]
+        assert [await _status(served, old_token(password)) for password in PASSWORDS] == [403, 403]
+        assert [(await _log_in(served, password)).status_code for password in PASSWORDS] == [
+            403,
+            403,
+        ]
         ticket = await _ticket(served, "nacos", "a much better one")
         assert await _status(served, ticket) == 200
         assert (await _item(served, "POST", "@a/b", accessToken=ticket)).status_code == 403
@@ -209,7 +212,7 @@ def test_a_wrong_password_locks_out_no_other_client_at_its_address(tmp_path: Pat
     async def body(served: Served) -> None:
         async def statuses(passwords: list[str]) -> list[int]:
             answers = await asyncio.gather(*(_log_in(served, "nacos", e) for e in passwords))
-            return [each.status_code for each in answers]
+            return [response.status_code for response in answers]
 
         for wrong in ("stale", "mistyped"):
             assert await statuses([wrong, wrong, "nacos"] * 10) == [403, 403, 200] * 10
@@ -245,7 +248,7 @@ def test_the_list_of_clients_names_weak_passwords(tmp_path: Path) -> None:
     async def body(served: Served) -> None:
         async def weaknesses() -> dict[str, tuple[str, ...]]:
             groups = (await list_clients(served.node.cluster_client, 30.0)).groups
-            return {each.user: each.weaknesses for each in groups}
+            return {group.user: group.weaknesses for group in groups}
 
         await _status(served, old_token("nacos"))
         assert await weaknesses() == dict.fromkeys(PASSWORDS, ("unknown_password", "no_tls"))

@@ -188,7 +188,7 @@ def test_a_request_that_is_no_grpc_call_gets_415(more: list[tuple[str, str]]) ->
     client.send_data(1, framed(b"x"))
     assert server.receive(client.data_to_send()) == []
     events = client.receive_data(server.take_output())
-    [response] = (each for each in events if isinstance(each, h2.events.ResponseReceived))
+    [response] = (event for event in events if isinstance(event, h2.events.ResponseReceived))
     assert response.headers == [(b":status", b"415")]
 
 
@@ -213,8 +213,8 @@ def test_arbitrary_bytes_raise_only_protocol_errors(
         PREFACE + frame(1, 4, 1, b"\x84" + literal(b"content-type", b"application/grpc"))
     )
     with suppress(RemoteProtocolError):
-        for each in (*(frame(*each) for each in frames), noise):
-            for call, _ in server.receive(each):
+        for piece in (*(frame(*fields) for fields in frames), noise):
+            for call, _ in server.receive(piece):
                 server.send(call, framed(bytes(70_000)))
                 server.end(call, CallStatus.OK)
             assert server.buffered_bytes >= 0
@@ -250,7 +250,7 @@ def test_no_request_fails_with_a_server_error(tmp_path: Path) -> None:
     @settings(max_examples=6, deadline=None, database=None)
     @given(st.lists(CHANGES, min_size=30, max_size=30))
     def collect(changes: list[dict[str, Any]]) -> None:
-        samples.extend(USUAL | each for each in changes)
+        samples.extend(USUAL | change for change in changes)
 
     collect()
     routes = [(method, path) for methods, path, _ in ROUTES for method in methods.split()]
@@ -265,8 +265,8 @@ def test_no_request_fails_with_a_server_error(tmp_path: Path) -> None:
             async def send(number: int, sample: dict[str, Any]) -> None:
                 method, path = routes[number % len(routes)]
                 form = {
-                    name: each if isinstance(each, str) else json_bytes(each).decode()
-                    for name, each in sample.items()
+                    name: value if isinstance(value, str) else json_bytes(value).decode()
+                    for name, value in sample.items()
                 }
                 response = await served.http["nacos"].request(method, f"/nacos/{path}", data=form)
                 assert response.status_code < 500, (method, path, sample, response.text)
@@ -276,7 +276,7 @@ def test_no_request_fails_with_a_server_error(tmp_path: Path) -> None:
 
             numbered = list(enumerate(samples))
             for at in range(0, len(numbered), 8):
-                await asyncio.gather(*(send(*each) for each in numbered[at : at + 8]))
+                await asyncio.gather(*(send(*entry) for entry in numbered[at : at + 8]))
 
     with_nacos(tmp_path, body)
 

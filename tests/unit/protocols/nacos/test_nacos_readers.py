@@ -37,13 +37,15 @@ def test_a_refused_data_source_is_named(tmp_path: Path, caplog: pytest.LogCaptur
 
         async def causes() -> list[str]:
             [found] = await RuleSurvey(store, time.time()).of_service("orders")
-            return [found.status, *(each.cause for each in found.shortfalls)]
+            return [found.status, *(shortfall.cause for shortfall in found.shortfalls)]
 
         async def advice() -> list[str]:
             facts = await served.node.health.facts(HealthRequest(depth=HEALTH_DOCTOR))
             return [
-                each.detail
-                async for each in doctor.check(Mock(facts={1: facts}, namespaces=[served.registry]))
+                finding.detail
+                async for finding in doctor.check(
+                    Mock(facts={1: facts}, namespaces=[served.registry])
+                )
             ]
 
         # Regression: a follower of a whole group counted as a refused reader.
@@ -59,7 +61,7 @@ def test_a_refused_data_source_is_named(tmp_path: Path, caplog: pytest.LogCaptur
             assert await causes() == ["not-enforced", "reader-refused"]
             [detail] = await advice()
             assert "orders (Nacos) at 127.0.0.1, default/SENTINEL_GROUP/orders-flow-rules" in detail
-            [line] = (each for each in caplog.messages if "was refused" in each)
+            [line] = (message for message in caplog.messages if "was refused" in message)
             assert "127.0.0.1" in line
             assert "orders-flow-rules" in line
 
@@ -94,7 +96,7 @@ def test_clients_are_named_by_their_service(tmp_path: Path) -> None:
 
         async def names(item: str) -> list[str]:
             found = await registry.configuration.followers(item)
-            return [each.client_name for each in found.subscribers if each.port]
+            return [subscriber.client_name for subscriber in found.subscribers if subscriber.port]
 
         async with (
             connected(port) as naming,
@@ -124,7 +126,7 @@ def test_a_trial_by_port_warns_of_nacos_clients(tmp_path: Path) -> None:
             for names, codes in (["127.0.0.1"], []), ([], ["trial-misses-nacos"]):
                 audience = Audience(names=("10.0.0.9:80", "127.0.0.1:80", *names))
                 made = await store.publish("orders.yaml", "a: 2", audience=audience)
-                assert [each.code for each in made.warnings] == codes
+                assert [warning.code for warning in made.warnings] == codes
 
     with_nacos(tmp_path, body)
 
@@ -143,8 +145,8 @@ def test_doctor_names_a_client_that_has_stopped_listening(
             facts = await served.node.health.facts(HealthRequest(depth=HEALTH_DOCTOR))
             return "".join(
                 [
-                    each.detail
-                    async for each in doctor.check(
+                    finding.detail
+                    async for finding in doctor.check(
                         Mock(facts={1: facts}, namespaces=[served.registry])
                     )
                 ]

@@ -81,7 +81,7 @@ def test_the_protection_threshold_is_obeyed(
             await served.registry.register("s", host="127.0.0.2", port=1001)
             await client.register("s", 1002, healthy=False)
             info = await client.until_pushed([1001, 1002])
-            assert [each["healthy"] for each in info["hosts"]] == [True, True]
+            assert [host["healthy"] for host in info["hosts"]] == [True, True]
             assert info["reachProtectionThreshold"] is True
             assert len(await hosts(http, "s", healthyOnly="true")) == 2
             [row] = (await http.get(CATALOGUE)).json()["serviceList"]
@@ -97,7 +97,7 @@ def test_the_protection_threshold_is_obeyed(
             await http.put(SERVICE, data=form | {"protectThreshold": "0.4"})
             while (info := await client.until_pushed([1001, 1002]))["reachProtectionThreshold"]:
                 pass
-            assert [each["healthy"] for each in info["hosts"]] == [True, False]
+            assert [host["healthy"] for host in info["hosts"]] == [True, False]
             assert len(await hosts(http, "s", healthyOnly="true")) == 1
         await http.post(SERVICE, data=form | {"serviceName": "t"})
         assert (await http.delete(f"{SERVICE}?serviceName=t")).text == "ok"
@@ -128,7 +128,7 @@ def test_an_export_is_imported_with_its_attributes(tmp_path: Path) -> None:
         copy = (await http.get(CONFIGS, params=item | {"tenant": "dev", "show": "all"})).json()
         assert [copy[e] for e in ("desc", "type", "appName", "configTags")] == [*more.values()]
         found = await http.get(f"{CONFIGS}?search=accurate&tenant=dev&config_tags=big,other")
-        assert [each["dataId"] for each in found.json()["pageItems"]] == ["a.yml"]
+        assert [page_item["dataId"] for page_item in found.json()["pageItems"]] == ["a.yml"]
         files = zipped({"G/b": "3", "G/c": "4", "loose": "5"})
         for policy, done, content in (("ABORT", 0, "2"), ("SKIP", 1, "2"), ("OVERWRITE", 2, "3")):
             result = await imported(files, policy=policy)
@@ -166,9 +166,11 @@ def test_a_team_reaches_only_its_own(tmp_path: Path) -> None:
         http.headers["accessToken"] = (await access.create_token(roles=["shop"])).token
 
         listed = (await http.get(NAMESPACES)).json()["data"]
-        assert [(each["namespace"], each["configCount"]) for each in listed] == [("dev", 1)]
+        assert [(namespace["namespace"], namespace["configCount"]) for namespace in listed] == [
+            ("dev", 1)
+        ]
         rows = (await http.get(f"{CATALOGUE}?namespaceId=dev")).json()["serviceList"]
-        assert [each["name"] for each in rows] == ["shop"]
+        assert [row["name"] for row in rows] == ["shop"]
         exported = (await http.get(f"{CONFIGS}?export=true&tenant=dev")).content
         assert zipfile.ZipFile(io.BytesIO(exported)).namelist() == ["G/shop"]
         for name, status in (("shop", 200), ("bank", 403)):
@@ -199,7 +201,7 @@ def test_listings_have_only_the_items_of_nacos_clients(tmp_path: Path) -> None:
         await served.registry.configuration.publish("@s/ssg-rules.limit.yaml", limit)
         for pattern, contents in (("", ["read"]), ("@*rules*", [limit])):
             found = (await http.get(f"{CONFIGS}?search=blur&dataId={pattern}&group=")).json()
-            assert [each["content"] for each in found["pageItems"]] == contents
+            assert [item["content"] for item in found["pageItems"]] == contents
         exported = (await http.get(f"{CONFIGS}?export=true")).content
         assert zipfile.ZipFile(io.BytesIO(exported)).namelist() == ["DEFAULT_GROUP/a"]
         assert [e["configCount"] for e in (await http.get(NAMESPACES)).json()["data"]] == [1, 0]
@@ -212,7 +214,10 @@ def test_an_installer_finds_the_namespace_that_it_created(tmp_path: Path) -> Non
 
     async def body(served: Served) -> None:
         http, access = served.http["nacos"], AccessAdministration(served.registry)
-        grants = [(each, "nacos-namespaces/n1", ["config-publish"]) for each in ("default", "n1")]
+        grants = [
+            (namespace, "nacos-namespaces/n1", ["config-publish"])
+            for namespace in ("default", "n1")
+        ]
         await access.set_role("installer", grants)
         http.headers["accessToken"] = (await access.create_token(roles=["installer"])).token
         exists = f"{NAMESPACES}?checkNamespaceIdExist=true&customNamespaceId="

@@ -60,7 +60,7 @@ def test_branches_are_confirmed_in_order_and_undone_in_reverse(tmp_path: Path) -
                 xid = await client.begin(name="order(" + "茶" * 200 + "\n)")
                 assert xid.startswith(f"127.0.0.1:{port}:")
                 joins = (("stock", wire.TCC), (DATABASE, wire.XA), (DATABASE, wire.AT))
-                tcc, xa, failed = [(await client.join(xid, "", *one)).fields[0] for one in joins]
+                tcc, xa, failed = [(await client.join(xid, "", *join)).fields[0] for join in joins]
                 for number, status, payload in ((tcc, 1, b"{}"), (failed, 3, b""), (xa, 2, b"")):
                     report = await client.ask(Type.REPORT, xid, number, status, "", payload, 0)
                     assert not report.message
@@ -94,7 +94,7 @@ def test_an_xa_branch_that_could_not_prepare_undoes_the_commit(
                 assert await client.commits(xid) == commits
                 await until_status(client, xid, Status.COMMITTED if commits else Status.UNDONE)
                 order = Type.CONFIRM if commits else Type.UNDO
-                assert [(each.type, each.number) for each in client.orders] == [(order, sound)]
+                assert [(sent.type, sent.number) for sent in client.orders] == [(order, sound)]
 
     with_port(tmp_path, body)
     assert caplog.text.count(f"{DATABASE}: the XA branch of shop failed or could not prepare") == 3
@@ -216,7 +216,7 @@ def test_orders_go_to_the_process_then_its_application_and_for_at_to_any(tmp_pat
             await until_status(stranger, at, Status.UNDONE)
             async with connected(port, "stock"):
                 await until_status(stranger, tcc, Status.UNDONE)
-            assert [each.xid for each in stranger.orders] == [at]
+            assert [order.xid for order in stranger.orders] == [at]
 
     with_port(tmp_path, body)
 

@@ -54,8 +54,8 @@ def test_doubtful_spellings_are_reported(
             facts = health_pb2.NodeFacts(settings=settings_of(config))
             visit = DoctorVisit([served.registry], Mock(), {1: facts}, 0)
             assert CAPABILITY.doctor is not None
-            findings = [each async for each in CAPABILITY.doctor()(visit)]
-        assert [each.level for each in findings] == level.split()
+            findings = [finding async for finding in CAPABILITY.doctor()(visit)]
+        assert [finding.level for finding in findings] == level.split()
         assert "s3cret" not in f"{findings} {caplog.text}"
 
     with_protocols(tmp_path, "seata", body, settings)

@@ -84,7 +84,7 @@ def _figures(*lines: str, named: set[str] | None = None) -> dict[str, pb.Reporte
     figures = IntervalFigures(10_000, set() if named is None else named)
     for line in lines:
         figures.add_line(line)
-    return {each.resource: each for each in figures.counts("shop", {"shop", "pay"})}
+    return {rule.resource: rule for rule in figures.counts("shop", {"shop", "pay"})}
 
 
 def test_the_seconds_of_an_interval_are_added_up() -> None:
@@ -115,7 +115,7 @@ def test_too_many_resources_share_a_name() -> None:
     named = set[str]()
     many = [f"10000|/o/{n}|1|0|1|0|1" for n in range(limits.RESOURCES_MAX + 50)]
     assert _figures(*many, named=named)["(other)"].passed == 50
-    later = [f"10000|{each}|1|0|1" for each in ("/new|1|0", "/hot|0|1", f"{INBOUND}|1|0")]
+    later = [f"10000|{line}|1|0|1" for line in ("/new|1|0", "/hot|0|1", f"{INBOUND}|1|0")]
     assert _figures(*later, named=named).keys() == {"(other)", "/hot", INBOUND}
 
 
@@ -144,7 +144,7 @@ class Collectors:
 
     def passed(self) -> int:
         first, *others = self.stores.values()
-        return sum(each.total.passed for each in first.ask(RuleCountsQuery(), *others).counts)
+        return sum(count.total.passed for count in first.ask(RuleCountsQuery(), *others).counts)
 
 
 @pytest.fixture
@@ -221,9 +221,9 @@ def test_two_nodes_read_a_process_with_one_kind_of_request(
         async with await asyncio.start_server(answer, "127.0.0.1") as command:
             beat = Heartbeat(SHOP, Address(*command.sockets[0].getsockname()), 0, START_MS + 1)
             readers = [_reader(collectors), _reader(collectors)]
-            tasks = [asyncio.create_task(each.run()) for each in readers]
-            for each in readers:
-                each.on_heartbeat(beat)
+            tasks = [asyncio.create_task(reader.run()) for reader in readers]
+            for reader in readers:
+                reader.on_heartbeat(beat)
             await until(lambda: len(asked) == 6 and collectors.passed() >= 10)
             for task in tasks:
                 task.cancel()
@@ -308,7 +308,7 @@ def test_a_node_says_when_it_cannot_continue_the_stored_figures(
             await asyncio.start_server(_steady_calls, "127.0.0.1") as one,
             await asyncio.start_server(_steady_calls, "127.0.0.1") as other,
         ):
-            ports = [Address(*each.sockets[0].getsockname()) for each in (one, other)]
+            ports = [Address(*server.sockets[0].getsockname()) for server in (one, other)]
             beat = Heartbeat(SHOP, ports[0], 0, START_MS - 1000 * outage_s)
             before = _reader(collectors, clock=lambda: beat.registered_ms + 35_000)
             before.on_heartbeat(beat)

@@ -28,7 +28,7 @@ async def sources(http: httpx.AsyncClient, path: str, **options: Any) -> list[An
     response = await http.get(path, **options)
     assert response.status_code == 200, response.text
     found = response.json()["propertySources"][:-1]
-    return [(each["name"].partition("/")[2], each["source"]) for each in found]
+    return [(source["name"].partition("/")[2], source["source"]) for source in found]
 
 
 async def refusal(http: httpx.AsyncClient, path: str, **options: Any) -> str:
@@ -137,7 +137,7 @@ def test_rights_hold_for_each_item(tmp_path: Path) -> None:
 
         async def user(*names: str, rights: str = "config-read") -> dict[str, Any]:
             role = f"r{len(names)}{len(rights)}"
-            grants = [("default", f"default/{each}", rights.split()) for each in names]
+            grants = [("default", f"default/{name}", rights.split()) for name in names]
             await access.set_role(role, grants)
             return {"auth": ("any", (await access.create_token(roles=[role])).token)}
 
@@ -176,8 +176,11 @@ def test_a_watch_ends_with_a_change_and_lists_what_was_applied(tmp_path: Path) -
 
         async def listed() -> list[tuple[int, bool, str]]:
             rows = (await items.followers("orders-prod.yml")).subscribers
-            own = (each for each in rows if each.client_name.startswith("orders"))
-            return [(each.version, bool(each.behind_s), each.rejection) for each in own]
+            own = (subscriber for subscriber in rows if subscriber.client_name.startswith("orders"))
+            return [
+                (subscriber.version, bool(subscriber.behind_s), subscriber.rejection)
+                for subscriber in own
+            ]
 
         old = await state_of(http, "/orders/prod")
         waiting = asyncio.ensure_future(watch(old, 30_000))
@@ -189,7 +192,7 @@ def test_a_watch_ends_with_a_change_and_lists_what_was_applied(tmp_path: Path) -
         failed = new | {"applied": old["applied"], "rejection": "failed"}
         assert (await watch(failed), await listed()) == ({"changed": False}, [(0, True, "failed")])
         delivery = await wait_for_programs(served.registry, "orders-prod.yml", "default", 2)
-        assert [each.rejection for each in delivery.rejected] == ["failed"]
+        assert [subscriber.rejection for subscriber in delivery.rejected] == ["failed"]
         assert (delivery.complete, delivery.lacking_total) == (False, 0)
         assert (await watch(new), await listed()) == ({"changed": False}, [(1, False, "")])
         assert (await watch(new | {"name": "a\nb"}))["status"] == 400

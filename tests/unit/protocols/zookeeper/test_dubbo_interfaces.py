@@ -82,7 +82,7 @@ def test_on_the_zookeeper_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     lists: list[list[str]] = [[]]
 
     def seen() -> Weights:
-        urls = [urlsplit(unquote_plus(each)) for each in lists[-1]]
+        urls = [urlsplit(unquote_plus(url)) for url in lists[-1]]
         return {e.port or 0: parse_qs(e.query).get("weight", [""])[0] for e in urls}
 
     async def body(served: Served) -> None:
@@ -132,6 +132,6 @@ def test_the_first_list_lacks_a_disabled_provider(
         await provide(served)
         await change(served, enabled=False)
         for service, ports in (("orders", [3]), (INTERFACE, [3, 4])):
-            assert [each["port"] for each in await hosts(served.http["nacos"], service)] == ports
+            assert [host["port"] for host in await hosts(served.http["nacos"], service)] == ports
 
     with_nacos(tmp_path, body)

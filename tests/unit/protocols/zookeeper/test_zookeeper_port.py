@@ -60,7 +60,7 @@ class Site:
         return asyncio.run_coroutine_threadsafe(awaited(), self._loop).result(60)
 
     def ports(self, service: str) -> list[int]:
-        return [each.port for each in self.run(self.sdk.get(service))]
+        return [instance.port for instance in self.run(self.sdk.get(service))]
 
     @contextmanager
     def kazoo(self, token: str = "") -> Iterator[Any]:
@@ -285,7 +285,7 @@ def test_a_recursive_delete_leaves_rules_and_shared_items(tmp_path: Path) -> Non
                 site.run(items.publish(name, "x", group=group))
                 with pytest.raises(exceptions.NoAuthError):
                     client.delete(f"/dubbo/config/{group}", recursive=True)
-                assert [each.name for each in site.run(items.items(group=group))] == [name]
+                assert [item.name for item in site.run(items.items(group=group))] == [name]
             client.create("/config/orders/a", b"1")
             client.delete("/config/orders", recursive=True)
             assert not site.run(items.items(group="zookeeper-config"))
@@ -300,9 +300,9 @@ def test_limits_of_a_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
     def body(site: Site) -> None:
         with Raw(site.port, ms=1) as raw:
-            watched = [raw.ask(Op.EXISTS, wire.text(each) + b"\1") for each in ("/a", "/b")]
+            watched = [raw.ask(Op.EXISTS, wire.text(path) + b"\1") for path in ("/a", "/b")]
             assert watched == [Code.NO_NODE, Code.BAD_ARGUMENTS]
-            created = [raw.create(f"/services/shop/{each}", curator(80)) for each in "ab"]
+            created = [raw.create(f"/services/shop/{name}", curator(80)) for name in "ab"]
             assert created == [Code.OK, Code.BAD_ARGUMENTS]
             assert raw.until_closed() == b""
             wait_until(lambda: not site.ports("shop"))

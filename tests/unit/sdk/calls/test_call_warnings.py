@@ -25,8 +25,8 @@ def test_a_shared_counter_is_named_once(fields: str, headers: dict[str, str], ad
     ruled = Ruled(limit=f"{{rate: 1/h, {fields}}}")
     for _ in range(4):
         ruled.guard.admit(PlainRequest(ip="10.0.0.1", headers=headers), {}).end(200)
-    warnings = [each for each in ruled.log if "one counter" in each]
-    assert [advice in each for each in warnings] == ([True] if advice else [])
+    warnings = [line for line in ruled.log if "one counter" in line]
+    assert [advice in warning for warning in warnings] == ([True] if advice else [])
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ def test_a_lane_that_stands_in_is_named(rules: dict[str, str], result: str, coun
     for _ in range(2):
         ruled.list([instance("g", lane="gray")])
         assert ruled.call() == result
-    assert sum("members of lane gray" in each for each in ruled.log) == count
+    assert sum("members of lane gray" in line for line in ruled.log) == count
 
 
 def test_a_retry_that_reaches_a_lane_is_named() -> None:

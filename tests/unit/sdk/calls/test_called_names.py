@@ -22,7 +22,7 @@ def outside(host: str = HOST, everywhere: str = "", **rules: str) -> Ruled:
     ruled.target = CallTarget(name.shown, ruled.runtime, name.form)
     texts = [text_of(kind, rule, name.service) for kind, rule in rules.items()]
     texts += [text_of("call", everywhere, '"*"')] if everywhere else []
-    ruled.target.set_rules(RuleSet.of([check_text(each).document for each in texts], WALL_S))
+    ruled.target.set_rules(RuleSet.of([check_text(text).document for text in texts], WALL_S))
     ruled.list([])
     return ruled
 
@@ -92,6 +92,6 @@ def test_existing_urls_can_be_named_as_services() -> None:
 def test_an_unknown_name_is_explained_with_similar_ones(host: str, said: str) -> None:
     """A typing error, another case and another group are named; a public host needs no remark."""
     known = [(DEFAULT_GROUP, "stock"), (DEFAULT_GROUP, "ORDERS"), ("SHOP", "users")]
-    text = unknown_text(parse_name(host), "prod", [ServiceKey("prod", *each) for each in known])
+    text = unknown_text(parse_name(host), "prod", [ServiceKey("prod", *names) for names in known])
     assert said in text
     assert ("the registry has no instance" in text) == bool(said)

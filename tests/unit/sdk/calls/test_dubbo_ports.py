@@ -26,7 +26,7 @@ def dubbo(protocol: str, **labels: str) -> Instance:
 def reached_by_proxy(kind: str, instances: list[Instance]) -> set[str]:
     proxy = GATEWAY if kind == "gateway" else replace(SIDECAR, kind=kind)
     compiled = str(RuleCompiler(proxy).service("orders", NO_RULES, instances).endpoints)
-    return {each.id for each in instances if f"'port_value': {each.port}" in compiled}
+    return {instance.id for instance in instances if f"'port_value': {instance.port}" in compiled}
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def reached_by_proxy(kind: str, instances: list[Instance]) -> set[str]:
 )
 def test_http_calls_leave_out_dubbo_s_port(instances: list[Instance], reached: str) -> None:
     explained = decide(NO_RULES, "orders", PlainRequest(method="GET", path="/"), instances)
-    assert {each.id for each in explained.in_scope} == {*reached}
+    assert {instance.id for instance in explained.in_scope} == {*reached}
     assert {*Ruled(instances).shares(100)} == {*reached}
     assert reached_by_proxy("gateway", instances) == {*reached}
     assert reached_by_proxy("sidecar", instances) == {*reached}

@@ -154,7 +154,7 @@ def test_a_broken_body_is_not_retried() -> None:
         call = ruled.begin()
         assert (call.answered(status), call.failed("reset")) == (None, None)
         call.end()
-        assert [each.status_class for each in ruled.counts.drain()] == [counts.NO_ANSWER]
+        assert [series.status_class for series in ruled.counts.drain()] == [counts.NO_ANSWER]
 
 
 def test_the_budget_bounds_retries() -> None:
@@ -265,8 +265,8 @@ def test_series_are_bounded_and_lose_no_call(monkeypatch: pytest.MonkeyPatch) ->
     for number in range(300):
         ruled.admit(ssg_caller=f"c{number}", service_lane=f"l{number}").end(200, "/x" * 999)
     series = ruled.counts.drain()
-    assert (len(series), sum(each.calls for each in series)) == (11, 300)
-    assert max(len(each.route) for each in series) == limits.ROUTE_CHARS_MAX
+    assert (len(series), sum(time_series.calls for time_series in series)) == (11, 300)
+    assert max(len(time_series.route) for time_series in series) == limits.ROUTE_CHARS_MAX
 
 
 def test_sampled_failed_and_slow_calls_reach_the_sink() -> None:

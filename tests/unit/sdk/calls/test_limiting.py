@@ -83,12 +83,15 @@ def walk_places(seed: int) -> None:
             ruled.publish(limit=PLACES % places)
         while queue and len(holders) < places:
             holders.append(queue.pop(0))
-        for each in holders:
-            assert each.refusal is None, (seed, step)
-            assert each.ticket is None or each.ticket.granted, (seed, step)
+        for holder in holders:
+            assert holder.refusal is None, (seed, step)
+            assert holder.ticket is None or holder.ticket.granted, (seed, step)
             if rng.random() < 0.3:
-                each.resume()
-        assert all(each.ticket and not each.ticket.granted for each in queue), (seed, step)
+                holder.resume()
+        assert all(admission.ticket and not admission.ticket.granted for admission in queue), (
+            seed,
+            step,
+        )
 
 
 def test_rates_and_bulkheads_agree_with_their_plain_models() -> None:
@@ -176,7 +179,9 @@ def test_removing_a_bulkhead_lets_its_queue_through() -> None:
     ruled = Ruled(limit=PLACES % 1)
     first, second, third = (ruled.admit() for _ in range(3))
     first.end(200)
-    assert [bool(each.ticket and each.ticket.granted) for each in (second, third)] == [True, False]
+    assert [
+        bool(admission.ticket and admission.ticket.granted) for admission in (second, third)
+    ] == [True, False]
     ruled.publish()
     third.resume()
     assert (third.ticket, third.refusal) == (None, None)
@@ -246,12 +251,12 @@ def test_loop_lag_shrinks_the_limit_down_to_least() -> None:
 
     def admitted() -> int:
         batch = [ruled.admit() for _ in range(30)]
-        for each in batch:
-            each.resume()
+        for admission in batch:
+            admission.resume()
         ruled.now_s += 0.2
-        for each in batch:
-            each.end(200)
-        return sum(each.refusal is None for each in batch)
+        for admission in batch:
+            admission.end(200)
+        return sum(admission.refusal is None for admission in batch)
 
     assert [admitted() for _ in range(5)] == [12] * 5
     ruled.lag_s = 0.06
@@ -333,10 +338,10 @@ def test_threads_and_tasks_share_limits_exactly() -> None:
 
     with ThreadPoolExecutor(4) as pool:
         threads = [pool.submit(in_thread) for _ in range(4)]
-        assert asyncio.run(in_loop()) + sum(each.result() for each in threads) == 1000
+        assert asyncio.run(in_loop()) + sum(future.result() for future in threads) == 1000
     assert most[0] <= 2
     assert sum(series.calls for series in ruled.counts.drain()) == 1500
-    assert not any(each.in_flight for each in ruled.target.upstreams.values())
+    assert not any(upstream.in_flight for upstream in ruled.target.upstreams.values())
     bulkhead = ruled.target.limits[0].bulkhead
     assert bulkhead is not None
     assert bulkhead.usage() == (0, 0, 2)

@@ -76,7 +76,7 @@ def test_a_cancelled_attempt_counts_if_it_was_unusually_slow(
         call.cancelled()
         call.end()
     assert set(ruled.shares(100)) == ({"b"} if is_ejected else {"a", "b"})
-    assert [each.in_flight for each in ruled.target.upstreams.values()] == [0, 0]
+    assert [upstream.in_flight for upstream in ruled.target.upstreams.values()] == [0, 0]
 
 
 def test_cancelled_calls_open_the_breaker_of_a_service_that_hangs() -> None:
@@ -212,7 +212,7 @@ def test_a_fallback_answers_when_all_listed_instances_have_crashed(instances: st
         call.retry()
     assert call.refusal.fallback == "basic"
     call.end()
-    assert not any(each.in_flight for each in ruled.target.upstreams.values())
+    assert not any(upstream.in_flight for upstream in ruled.target.upstreams.values())
     assert "!" not in ruled.call(), "the first instance that is back gets calls"
 
 

@@ -257,7 +257,7 @@ def test_no_rules_leave_a_healthy_service_without_callees(seed: int) -> None:
                 for name in "abcde"[: rng.randrange(6)]
             )
         ruled.now_s += rng.choice((0, 0, 3))
-        listed, rules = {each.id: each for each in ruled.target.instances}, ruled.target.rules
+        listed, rules = {member.id: member for member in ruled.target.instances}, ruled.target.rules
         usable = [i for i in listed.values() if i.enabled and i.weight and i.status is Status.UP]
         with lane(rng.choice(("", "", "x", "y", "z"))):
             outcome = rng.choice((200, 503, "connect"))
@@ -265,10 +265,10 @@ def test_no_rules_leave_a_healthy_service_without_callees(seed: int) -> None:
         tried, _, refused = result.partition("!")
         for name in tried:
             assert listed[name] in usable
-            assert listed[name].healthy or not any(each.healthy for each in usable)
+            assert listed[name].healthy or not any(member.healthy for member in usable)
         if refused == "empty":
             assert not usable
         elif refused:
             saying = rules.lanes if refused == "lane" else rules.routes
             assert any(rule.otherwise == "fail" for rule in saying)
-    assert not any(each.in_flight for each in ruled.target.upstreams.values())
+    assert not any(upstream.in_flight for upstream in ruled.target.upstreams.values())

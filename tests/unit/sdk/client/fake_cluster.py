@@ -185,10 +185,10 @@ class ClusterNode(FakeNode):
             key = key_from_wire(item.service)
             self._check([key])
             missing = [
-                each
-                for each in item.instance_ids
-                if each not in self.services.get(key, {})
-                or self.cluster.owners.get((key, each)) != connection.session_id
+                instance_id
+                for instance_id in item.instance_ids
+                if instance_id not in self.services.get(key, {})
+                or self.cluster.owners.get((key, instance_id)) != connection.session_id
             ]
             if missing:
                 response.missing.add(service=item.service, instance_ids=missing)
@@ -361,7 +361,7 @@ class ClusterStage(Stage):
 def led_by(stage: ClusterStage, number: int, count: int = 1) -> list[ServiceKey]:
     """Return services whose primary is a node."""
     named = (ServiceKey("test", "default", f"s{index}") for index in range(10_000))
-    found = (each for each in named if stage.cluster.row(each).primary == number)
+    found = (key for key in named if stage.cluster.row(key).primary == number)
     return [next(found) for _ in range(count)]
 
 

@@ -325,11 +325,11 @@ class FakeNode:
     ) -> native_pb2.ClaimResponse:
         owned = self.sessions[connection.session_id]
         response = native_pb2.ClaimResponse()
-        for each in request.claimed:
-            key = key_from_wire(each.service)
-            missing = [name for name in each.instance_ids if (key, name) not in owned]
+        for claim in request.claimed:
+            key = key_from_wire(claim.service)
+            missing = [name for name in claim.instance_ids if (key, name) not in owned]
             if missing:
-                response.missing.add(service=each.service, instance_ids=missing)
+                response.missing.add(service=claim.service, instance_ids=missing)
         return response
 
     def _list(self, request: native_pb2.ListServicesRequest) -> native_pb2.ListServicesResponse:

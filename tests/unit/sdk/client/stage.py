@@ -81,7 +81,7 @@ def instance(number: int, **fields: Any) -> Instance:
 
 
 def ids(instances: tuple[Instance, ...]) -> list[str]:
-    return [each.id for each in instances]
+    return [member.id for member in instances]
 
 
 def shape(change: ssgovern.Change) -> tuple[list[str], list[str], list[str]]:

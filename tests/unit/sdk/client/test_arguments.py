@@ -99,7 +99,7 @@ def test_numbers_may_be_written_as_text() -> None:
         async with connect(runtime, timeout="3") as registry:
             mine = await registry.register("orders", **options)
             assert (mine.instance.port, mine.instance.weight) == (8080, 50.0)
-            assert [each.port for each in await registry.get("orders")] == [8080]
+            assert [order.port for order in await registry.get("orders")] == [8080]
             assert (await mine.update(weight=options["port"])).weight == 8080.0
 
     Stage().play(program)

@@ -29,7 +29,7 @@ def entries(node: int, times_ms: Sequence[int]) -> Entries:
 
 def answer(kept: Entries, before: int, limit: int) -> Entries:
     """Return the response that a node would send."""
-    return [each for each in reversed(kept) if not before or each.number < before][:limit]
+    return [entry for entry in reversed(kept) if not before or entry.number < before][:limit]
 
 
 def walk(nodes: dict[int, Entries], limit: int, *, noting: int = 0) -> Entries:
@@ -62,22 +62,22 @@ def test_each_entry_is_returned_once(found: dict[int, list[int]], limit: int) ->
         (e.node_id, e.number) for kept in nodes.values() for e in kept
     )
     for node in nodes:
-        numbers = [each.number for each in told if each.node_id == node]
+        numbers = [entry.number for entry in told if entry.node_id == node]
         assert numbers == sorted(numbers, reverse=True)
 
 
 @given(st.dictionaries(st.integers(1, 4), times, min_size=1), st.integers(1, 7))
 def test_pages_are_ordered_by_time(found: dict[int, list[int]], limit: int) -> None:
     """With monotonic clocks, entries from all nodes are returned newest first."""
-    told = walk({node: entries(node, sorted(each)) for node, each in found.items()}, limit)
-    assert [each.time_ms for each in told] == sorted((e.time_ms for e in told), reverse=True)
+    told = walk({node: entries(node, sorted(times_ms)) for node, times_ms in found.items()}, limit)
+    assert [entry.time_ms for entry in told] == sorted((e.time_ms for e in told), reverse=True)
 
 
 def test_entries_added_during_paging_are_omitted() -> None:
     """Paging ends and returns the entries that existed at its start, despite new writes."""
     nodes = {1: entries(1, []), 2: entries(2, [5, 6, 7]), 3: entries(3, [1, 2])}
     told = walk(nodes, 1, noting=1)
-    assert [(each.node_id, each.number) for each in told] == [
+    assert [(entry.node_id, entry.number) for entry in told] == [
         (2, 3),
         (2, 2),
         (2, 1),

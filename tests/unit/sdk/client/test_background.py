@@ -126,7 +126,7 @@ def test_a_client_without_a_registry_says_within_a_second_what_it_waits_for(
         async with connect(runtime) as registry:
             task = asyncio.create_task(registry.register("orders", port=80, wait=wait, timeout=5))
             await asyncio.sleep(1.0)
-            [said] = [each for each in caplog.records if each.levelno >= logging.WARNING]
+            [said] = [record for record in caplog.records if record.levelno >= logging.WARNING]
             assert "node:7420" in said.getMessage()
             assert "refused" in said.getMessage()
             if wait:

@@ -93,7 +93,7 @@ def test_the_same_calls_wait_for_their_results(served: NodeThread) -> None:
         with registry.register("orders", port=8080, metadata={"a": "b"}) as handle:
             assert handle.instance.address == "127.0.0.1:8080"
             assert handle.update(weight=5.0).weight == 5.0
-            assert [each.weight for each in registry.get("orders")] == [5.0]
+            assert [member.weight for member in registry.get("orders")] == [5.0]
             [line] = registry.services("ord")
             assert (line.service, line.instances) == ("orders", 1)
         assert registry.get("orders") == ()

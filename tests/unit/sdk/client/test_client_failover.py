@@ -124,7 +124,7 @@ def test_a_claim_after_failover_registers_only_what_is_missing() -> None:
     async def program(runtime: SimRuntime) -> None:
         cluster = stage.cluster
         async with stage.connect(runtime) as registry:
-            await registry.register_all([(each.service, instance(1)) for each in services])
+            await registry.register_all([(service.service, instance(1)) for service in services])
             before = cluster.count(MessageType.REGISTER)
             # The next primaries know the session already, as they do from the shard's log.
             for node in cluster.nodes.values():
@@ -151,7 +151,7 @@ def test_a_claim_after_failover_registers_only_what_is_missing() -> None:
                 if type_ is MessageType.CLAIM and isinstance(message, native_pb2.ClaimRequest)
                 for item in message.claimed
             ]
-            assert sorted(claimed) == sorted(each.service for each in services)
+            assert sorted(claimed) == sorted(service.service for service in services)
 
     stage.play(program)
 
@@ -187,15 +187,15 @@ def test_a_rejected_claim_is_retried() -> None:
     async def program(runtime: SimRuntime) -> None:
         cluster = stage.cluster
         async with stage.connect(runtime) as registry:
-            await registry.register_all([(each.service, instance(1)) for each in services])
+            await registry.register_all([(service.service, instance(1)) for service in services])
             for node in cluster.nodes.values():
                 node.sessions.setdefault(bytes.fromhex(registry.session_id), {})
                 node.unavailable[shard_of(*services[0])] = None
-            for each in services:
-                del cluster.services[each]["i1"]
+            for service in services:
+                del cluster.services[service]["i1"]
             stage.kill(2)
             cluster.fail_over(2)
-            await until(lambda: all(cluster.services[each] for each in services[1:]), 3.0)
+            await until(lambda: all(cluster.services[service] for service in services[1:]), 3.0)
             assert not cluster.services[services[0]]
             for node in cluster.nodes.values():
                 node.unavailable.clear()
@@ -308,11 +308,11 @@ def test_a_node_that_does_not_know_the_session_gets_its_own_shards_again() -> No
     async def program(runtime: SimRuntime) -> None:
         cluster = stage.cluster
         async with stage.connect(runtime) as registry:
-            held = [(each.service, instance(1)) for each in (*mine, *others)]
+            held = [(service_key.service, instance(1)) for service_key in (*mine, *others)]
             await registry.register_all(held)
             cluster.nodes[2].end_session(bytes.fromhex(registry.session_id))
-            assert not any(cluster.services[each] for each in mine)
-            await until(lambda: all(cluster.services[each] for each in mine), 5.0)
+            assert not any(cluster.services[service_key] for service_key in mine)
+            await until(lambda: all(cluster.services[service_key] for service_key in mine), 5.0)
             assert cluster.nodes[2].count(MessageType.REGISTER) == 2
             assert cluster.nodes[3].count(MessageType.REGISTER) == 1
 

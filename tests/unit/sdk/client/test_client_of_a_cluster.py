@@ -68,7 +68,7 @@ def test_many_registrations_are_split_by_primary_and_answered_in_order() -> None
             wanted = [(f"s{n}", instance(n)) for n in range(60)]
             outcomes = await registry.register_all(wanted)
             assert [(o.key.service, o.instance.id) for o in outcomes] == [
-                (service, each.id) for service, each in wanted
+                (service, registered.id) for service, registered in wanted
             ]
             assert stage.cluster.count(MessageType.REGISTER) == 3
 
@@ -85,7 +85,7 @@ def test_many_registrations_are_split_by_primary_and_answered_in_order() -> None
 def test_an_unwritable_shard_blocks_no_other() -> None:
     """Only registrations for an unwritable shard fail, although a node rejects whole batches."""
     stage = ClusterStage()
-    stuck = {shard_of(*each): None for each in led_by(stage, 2, 3)}
+    stuck = {shard_of(*service_key): None for service_key in led_by(stage, 2, 3)}
     stage.cluster.nodes[2].unavailable.update(stuck)
 
     async def program(runtime: SimRuntime) -> None:
@@ -135,7 +135,7 @@ def test_a_moved_shard_is_found() -> None:
             assert now() - started < 0.5
             # Batches too: the whole request was refused, nothing was done.
             stage.cluster.change(move, tell=False)
-            others = [(each.service, instance(7)) for each in led_by(stage, 3, 3)]
+            others = [(service_key.service, instance(7)) for service_key in led_by(stage, 3, 3)]
             stage.cluster.rows[shard_of(*service)].primary = 1
             outcomes = await registry.register_all([(service.service, instance(1)), *others])
             assert all(isinstance(outcome, Registration) for outcome in outcomes)
@@ -236,7 +236,7 @@ def test_if_no_known_node_answers_the_seeds_are_tried() -> None:
             assert state.node_name == "n3"
             await asyncio.sleep(0)
             # Every reason is reported, but the outage and the recovery only once.
-            assert [each for each, _ in groupby(states)] == [True, False, True]
+            assert [value for value, _ in groupby(states)] == [True, False, True]
 
     stage.play(program)
 
@@ -280,7 +280,9 @@ def test_losing_home_is_no_disconnection_while_another_node_answers() -> None:
             stage.cluster.fail_over(1)
             await asyncio.sleep(0.1)
             [was_led_by_1] = [
-                each for each in (key(f"s{n}") for n in range(99)) if shard_of(*each) % 3 == 0
+                service_key
+                for service_key in (key(f"s{n}") for n in range(99))
+                if shard_of(*service_key) % 3 == 0
             ][:1]
             started = now()
             await registry.register(was_led_by_1.service, port=1)
@@ -352,8 +354,8 @@ def test_map_refreshes_are_rate_limited() -> None:
         cluster = stage.cluster
         async with stage.connect(runtime) as registry:
             await registry.get(services[0].service)
-            for each in services:
-                cluster.nodes[2].unavailable[shard_of(*each)] = None
+            for service in services:
+                cluster.nodes[2].unavailable[shard_of(*service)] = None
             maps = cluster.count(MessageType.SHARD_MAP)
 
             async def register(service: ServiceKey) -> None:
@@ -361,11 +363,11 @@ def test_map_refreshes_are_rate_limited() -> None:
 
             stage.world.after(5.0, lambda: cluster.fail_over(2))
             async with asyncio.TaskGroup() as group:
-                for each in services:
-                    group.create_task(register(each))
+                for service in services:
+                    group.create_task(register(service))
             assert cluster.count(MessageType.SHARD_MAP) - maps < 5.5 / 0.2 + 3
-            for each in services:
-                assert len(await registry.get(each.service)) == 1
+            for service in services:
+                assert len(await registry.get(service.service)) == 1
 
     stage.play(program)
 
@@ -475,7 +477,9 @@ def test_a_node_that_leads_again_is_dialled_soon_however_long_it_was_down() -> N
             runtime: SimRuntime, stage: ClusterStage = stage, services: list[ServiceKey] = services
         ) -> None:
             async with stage.connect(runtime) as registry:
-                await registry.register_all([(each.service, instance(1)) for each in services])
+                await registry.register_all(
+                    [(service_key.service, instance(1)) for service_key in services]
+                )
                 stage.kill(2)
                 # Long enough to reach the maximum backoff; its shards are not reassigned.
                 await asyncio.sleep(20.0)

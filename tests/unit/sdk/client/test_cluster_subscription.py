@@ -37,7 +37,7 @@ def test_subscriptions_of_one_client_share_a_node_and_clients_spread() -> None:
                 for number in range(20):
                     subscription = registry.subscribe(f"s{number}")
                     await subscription.open()
-                nodes = {each for n in range(20) for each in follows(stage, key(f"s{n}"))}
+                nodes = {node_id for n in range(20) for node_id in follows(stage, key(f"s{n}"))}
                 assert len(nodes) == 1
                 used.update(nodes)
 
@@ -123,7 +123,7 @@ def test_a_subscription_returns_to_a_recovered_node() -> None:
                 assert ids((await anext(orders)).added) == ["i2"]
 
         stage.play(program)
-    assert all(4.9 <= each <= 31.0 for each in returns), returns
+    assert all(4.9 <= delay_s <= 31.0 for delay_s in returns), returns
     assert max(returns) - min(returns) > 3.0
 
 
@@ -515,8 +515,8 @@ def test_whatever_happens_lists_converge_and_nothing_is_left_behind() -> None:
             rng = runtime.rng
             async with stage.connect(runtime, "n1:7420,n2:7420,n3:7420,n4:7420") as registry:
                 lists = [registry.subscribe(name, timeout=30) for name in names[:6]]
-                for each in lists:
-                    await each.open()
+                for subscription in lists:
+                    await subscription.open()
                 async with registry.subscribe_prefix("s", timeout=30) as everything:
                     down = 0
                     for step in range(60):
@@ -539,16 +539,16 @@ def test_whatever_happens_lists_converge_and_nothing_is_left_behind() -> None:
                         cluster.processes[down].start()
                         cluster.give_back(down)
                     await asyncio.sleep(100)
-                    for each in lists:
-                        assert each.is_current
-                        there = sorted(cluster.services.get(key(each.service), {}))
-                        assert ids(each.instances) == there
+                    for subscription in lists:
+                        assert subscription.is_current
+                        there = sorted(cluster.services.get(key(subscription.service), {}))
+                        assert ids(subscription.instances) == there
                     assert everything.is_current
                     for name in names:
                         there = sorted(cluster.services.get(key(name), {}))
                         assert ids(everything.instances(name)) == there
-                for each in lists:
-                    each.close()
+                for subscription in lists:
+                    subscription.close()
                 await asyncio.sleep(5)
                 left = [
                     connection.targets

@@ -310,7 +310,7 @@ def test_clients_share_a_cache_directory(tmp_path: Path) -> None:
             kept = cache.load(ORDERS)
             assert kept is not None
             assert (ids(kept.documents), kept.position) == (["i1"], LogPosition(1, 5))
-            assert [each.key for each in cache.load_matching(every)] == [ORDERS]
+            assert [cached_list.key for cached_list in cache.load_matching(every)] == [ORDERS]
             assert cache.has_all(every)
             cache.stop()
             await cache.run(lambda: runtime.open_disk(str(tmp_path)))

@@ -44,7 +44,7 @@ def test_a_client_that_was_not_closed_ends_quietly_with_its_loop(
 
     with pytest.warns(ResourceWarning, match="was not closed"):
         stage.play(program)
-    assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
+    assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
 
 
 async def serve(node: FakeNode) -> tuple[asyncio.Server, int]:

@@ -43,7 +43,10 @@ def test_events_from_primary_and_replica_are_deduplicated() -> None:
     primary = [event(5, 50), *ended, decided(3, "x"), decided(3, "y")]
     replica = [event(6, 60), *reversed(ended), decided(3, "x"), decided(4, "x")]
     found = merged([primary, replica])
-    assert [(each.position.revision, each.instance_id or each.reason) for each in found] == [
+    assert [
+        (found_event.position.revision, found_event.instance_id or found_event.reason)
+        for found_event in found
+    ] == [
         (3, "x"),
         (3, "y"),
         (4, "x"),
@@ -57,7 +60,11 @@ def test_events_from_primary_and_replica_are_deduplicated() -> None:
 def test_clocks_do_not_change_the_order_within_a_shard() -> None:
     """A shard's events stay in log order even if a new primary's clock is behind."""
     found = merged([[event(1, 100), event(2, 40), event(9, 70, shard=2)]])
-    assert [(each.shard, each.position.revision) for each in found] == [(2, 9), (1, 1), (1, 2)]
+    assert [(found_event.shard, found_event.position.revision) for found_event in found] == [
+        (2, 9),
+        (1, 1),
+        (1, 2),
+    ]
 
 
 def test_following_several_nodes_yields_each_event_once() -> None:
@@ -75,7 +82,7 @@ def test_following_several_nodes_yields_each_event_once() -> None:
         decided(1, "x"),
         decided(2, "x"),
     ]
-    assert [heard.record(each) for each in told] == [
+    assert [heard.record(sent) for sent in told] == [
         True, False, True, True, False, True, True, True, False, True,
     ]  # fmt: skip
 
@@ -98,7 +105,7 @@ def test_an_unknown_event_kind_is_reported_as_missed() -> None:
 
 
 def _page(node: int, *ids: int, more: bool = False, **fields: Any) -> native_pb2.SessionsResponse:
-    summaries = [native_pb2.SessionSummary(session_id=bytes([each]), **fields) for each in ids]
+    summaries = [native_pb2.SessionSummary(session_id=bytes([number]), **fields) for number in ids]
     end = bytes([ids[-1]]) if more else b""
     return native_pb2.SessionsResponse(
         node_id=node, sessions=summaries, next_after=end, total=len(ids)
@@ -117,7 +124,7 @@ def test_a_session_that_several_nodes_know_is_one() -> None:
     first, second = page.sessions
     assert (first.session_id, first.instances, first.heard_ms) == ("07", 5, 100)
     assert (first.connected, first.client_name) == (True, "shop")
-    assert [each.node_id for each in first.nodes] == [1, 2]
+    assert [node.node_id for node in first.nodes] == [1, 2]
     assert (second.session_id, second.connected, second.client_name) == ("08", False, "")
     assert (page.total, page.next_after) == (3, "")
 
@@ -125,10 +132,10 @@ def test_a_session_that_several_nodes_know_is_one() -> None:
 def test_a_page_ends_where_the_shortest_of_its_parts_ends() -> None:
     """A merged page ends where the shortest node page ends, leaving the rest for the next."""
     page = merged_sessions([_page(1, 1, 3, more=True), _page(2, 2, 4, 5)], limit=10)
-    assert [each.session_id for each in page.sessions] == ["01", "02", "03"]
+    assert [session.session_id for session in page.sessions] == ["01", "02", "03"]
     assert page.next_after == "03"
     page = merged_sessions([_page(1, 1, 3), _page(2, 2, 4, 5)], limit=2)
-    assert [each.session_id for each in page.sessions] == ["01", "02"]
+    assert [session.session_id for session in page.sessions] == ["01", "02"]
     assert page.next_after == "02"
 
 

@@ -34,7 +34,7 @@ def test_an_instance_follows_its_machine(monkeypatch: pytest.MonkeyPatch, lossy:
 
     def hosts() -> dict[str, str]:
         listed = stage.node.services.get(ORDERS, {})
-        return {name: each.host for name, each in sorted(listed.items())}
+        return {name: instance.host for name, instance in sorted(listed.items())}
 
     async def program(runtime: SimRuntime) -> None:
         async with connect(runtime) as registry:
@@ -57,8 +57,8 @@ def test_an_instance_follows_its_machine(monkeypatch: pytest.MonkeyPatch, lossy:
                 await until(lambda wanted=wanted: hosts() == dict(sorted(wanted.items())), 20.0)
                 await until(lambda address=address: mine.instance.id == f"{address}:80", 1.0)
             assert mine.instance.weight == 7
-            for each in (mine, later):
-                await each.deregister()
+            for registration in (mine, later):
+                await registration.deregister()
             assert sorted(hosts()) == ["10.0.0.3:83", "named"]
 
     stage.play(program)
@@ -101,7 +101,7 @@ def test_a_machine_may_move_again_before_its_instances_have(
     stage = Stage()
 
     def hosts() -> dict[str, str]:
-        return {name: each.host for name, each in stage.node.services.get(ORDERS, {}).items()}
+        return {name: service.host for name, service in stage.node.services.get(ORDERS, {}).items()}
 
     async def program(runtime: SimRuntime) -> None:
         async with connect(runtime, timeout=3.0) as registry:
@@ -119,7 +119,10 @@ def test_a_machine_may_move_again_before_its_instances_have(
             stage.node.late_s.clear()
             await asyncio.sleep(60.0)
             assert hosts() == {f"{last}:80": last, f"{last}:81": last, "named": last}
-            assert [each.instance.id for each in mine] == [f"{last}:80", f"{last}:81"]
+            assert [registration.instance.id for registration in mine] == [
+                f"{last}:80",
+                f"{last}:81",
+            ]
 
     stage.play(program)
 

@@ -112,7 +112,7 @@ def test_a_lost_session_is_registered_again_before_anything_else() -> None:
                 stage.node.requests.clear()
                 await asyncio.sleep(0.01)
                 found = await registry.get("orders", timeout=10)
-                assert [(each.port, each.weight) for each in found] == [(1, 42.0), (2, 100.0)]
+                assert [(listed.port, listed.weight) for listed in found] == [(1, 42.0), (2, 100.0)]
                 upkeep = (MessageType.HEARTBEAT, MessageType.SHARD_MAP)
                 kinds = [type_ for type_, _ in stage.node.requests if type_ not in upkeep]
                 assert kinds[:2] == [MessageType.HELLO, MessageType.REGISTER]
@@ -226,7 +226,7 @@ def test_a_deregistered_instance_is_not_restored() -> None:
                 await gone.deregister(timeout=1)
             stage.node.restart_lossy()
             stage.process.start()
-            assert [each.port for each in await registry.get("orders", timeout=20)] == [2]
+            assert [order.port for order in await registry.get("orders", timeout=20)] == [2]
 
     stage.play(program)
 
@@ -277,7 +277,7 @@ def test_a_long_request_over_a_slow_line_is_no_silence() -> None:
             stage.world.network.set_link("program1", "node", bytes_per_second=200e3)
             many = [("orders", instance(n, metadata={"k": "v" * 1000})) for n in range(900)]
             outcomes = await registry.register_all(many, timeout=30)
-            assert not [each for each in outcomes if isinstance(each, Exception)]
+            assert not [error for error in outcomes if isinstance(error, Exception)]
             assert stage.node.hellos == 1
 
     stage.play(program)

@@ -67,7 +67,7 @@ def play(*bodies: Body) -> None:
 
 async def ids(registry: ssgovern.Registry, key: ServiceKey = ORDERS) -> list[str]:
     found = await registry.get(key.service, group=key.group)
-    return [each.id for each in found]
+    return [member.id for member in found]
 
 
 def test_a_lease_lives_as_long_as_it_is_renewed() -> None:
@@ -187,8 +187,8 @@ def test_renewals_need_one_request_for_each_primary() -> None:
             self, _: int, request: Any, answer: Any, *, key: ServiceKey, **__: Any
         ) -> Any:
             self.nodes, self.requests, response = self.next_nodes, self.requests + 1, answer()
-            for each in request.renewals:
-                shards = shard_of(*key), shard_of(*key_from_wire(each.service))
+            for renewal in request.renewals:
+                shards = shard_of(*key), shard_of(*key_from_wire(renewal.service))
                 if len(set(map(self.known_primary, shards))) == 1:
                     response.results.add(known=True, ttl_ms=4000)
                 else:

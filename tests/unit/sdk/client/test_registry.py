@@ -452,10 +452,12 @@ def test_register_all_keeps_the_last_duplicate() -> None:
     async def program(runtime: SimRuntime) -> None:
         async with connect(runtime) as registry:
             wanted = [instance(1), instance(2), instance(1, version="2"), instance(3)]
-            outcomes = await registry.register_all([("orders", each) for each in wanted])
+            outcomes = await registry.register_all(
+                [("orders", wanted_instance) for wanted_instance in wanted]
+            )
             assert [type(outcome) for outcome in outcomes] == [ssgovern.Registration] * 4
             found = await registry.get("orders")
-            assert [(each.id, each.version) for each in found] == [
+            assert [(listed.id, listed.version) for listed in found] == [
                 ("i1", "2"),
                 ("i2", ""),
                 ("i3", ""),

@@ -23,7 +23,9 @@ ALL = Pattern("test", "default", "")
 def kept() -> int:
     """Return the number of decoded instances that a client retains."""
     gc.collect()
-    return sum(isinstance(each, Instance) and each.zone == "told" for each in gc.get_objects())
+    return sum(
+        isinstance(member, Instance) and member.zone == "told" for member in gc.get_objects()
+    )
 
 
 def test_watching_all_services_notifies_without_keeping_lists() -> None:
@@ -37,7 +39,9 @@ def test_watching_all_services_notifies_without_keeping_lists() -> None:
     async def hears(notifications: RemoteChanges, *services: ServiceKey) -> None:
         await until(lambda: notifications.has_any)
         await asyncio.sleep(0.1)
-        assert sorted(notifications.take()) == sorted(shard_of(*each) for each in services)
+        assert sorted(notifications.take()) == sorted(
+            shard_of(*service_key) for service_key in services
+        )
 
     async def program(runtime: SimRuntime) -> None:
         cluster_client = ClusterClient(lambda: stage.connect(runtime))

@@ -77,6 +77,6 @@ def test_both_clients_have_the_same_calls(kind: Any, blocking: Any, own: set[str
 def test_both_clients_have_the_same_connect_arguments() -> None:
     """Both `connect` functions have the same arguments, order and defaults."""
     made, other = map(inspect.signature, (ssgovern.connect, ssgovern.blocking.connect))
-    assert {name: each.default for name, each in made.parameters.items()} == {
-        name: each.default for name, each in other.parameters.items()
+    assert {name: parameter.default for name, parameter in made.parameters.items()} == {
+        name: parameter.default for name, parameter in other.parameters.items()
     }

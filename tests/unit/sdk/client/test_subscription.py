@@ -195,7 +195,7 @@ def test_a_slow_reader_gets_merged_changes_in_bounded_memory() -> None:
                     for new in (*change.added, *change.changed):
                         seen[new.id] = new
             assert count < 1100
-            assert seen == {each.id: each for each in orders.instances}
+            assert seen == {listed.id: listed for listed in orders.instances}
 
     stage.play(program)
 

@@ -56,7 +56,8 @@ def record(request: pytest.FixtureRequest) -> Any:
 
     def declare(**fields: Any) -> Any:
         pairs = {
-            name: each if type(each) is tuple else (each, ...) for name, each in fields.items()
+            name: field_type if type(field_type) is tuple else (field_type, ...)
+            for name, field_type in fields.items()
         }
         if request.param == "pydantic":
             return pydantic.create_model("Settings", **pairs)
@@ -85,8 +86,8 @@ class Code(enum.IntEnum):
 @pytest.mark.parametrize(
     ("hint", "typed", "wanted"),
     [
-        *((str, each, each) for each in ("123456", "0123", "1.10", "NO", "on", "true", "1e3")),
-        *((str, each, each) for each in ("22:30", "2026-01-02", "0x1F", "1_000", "+49", "=")),
+        *((str, text, text) for text in ("123456", "0123", "1.10", "NO", "on", "true", "1e3")),
+        *((str, text, text) for text in ("22:30", "2026-01-02", "0x1F", "1_000", "+49", "=")),
         (str, "null", FAULT),
         (str, "#comment", FAULT),
         (str, "!secret name", FAULT),
@@ -183,7 +184,7 @@ def test_typed_formats_get_no_other_value(record: Any) -> None:
 def test_without_a_model_only_clear_spellings_are_converted() -> None:
     texts = ["22:30", "0123", "1e3", "=", "2024-13-45", "2024_01"]
     values = {"1": 1, "1_000": 1000, "0x10": 16, "1.5": 1.5, "OFF": False, "true": True, "~": None}
-    got = read("".join(f"- {each}\n" for each in [*texts, *values]))
+    got = read("".join(f"- {text}\n" for text in [*texts, *values]))
     assert list(map(repr, got)) == list(map(repr, [*texts, *values.values()]))
     assert read("on: 2026-01-02\n404: !Ref x\n") == {
         "on": date(2026, 1, 2),
@@ -504,7 +505,7 @@ def test_several_documents_are_merged_or_listed() -> None:
     assert read("a: {x: 1}\n--- # more\na: {y: 2}\n---\n") == {"a": {"x": 1, "y": 2}}
     assert read("path: a\n---\npath: b\n", list[Disk]) == [Disk("a"), Disk("b")]
     objects = read("apiVersion: v1\nkind: Service\n---\napiVersion: v1\nkind: Pod\n")
-    assert [each["kind"] for each in objects] == ["Service", "Pod"]
+    assert [resource["kind"] for resource in objects] == ["Service", "Pod"]
 
 
 def test_a_schema_applies_to_every_profile() -> None:

@@ -211,7 +211,7 @@ def test_the_manuals_web_passes_the_user_on(language: str) -> None:
 def test_the_manuals_example_works(page: str) -> None:
     """The declared client in the manual can be defined and called as written."""
     text = (Path(__file__).parents[4] / "docs" / page).read_text("utf-8")
-    [example] = [each for each in text.split("```") if "class Orders(Api" in each]
+    [example] = [part for part in text.split("```") if "class Orders(Api" in part]
     names: dict[str, Any] = {"__name__": __name__}
     exec(example.removeprefix("python"), names)
     server = Server(body=b'[{"id": 1}]')

@@ -65,7 +65,10 @@ def test_deadlines_cancel_only_the_late() -> None:
         patient, second, removed, first = tasks
         assert deadlines.remove(removed, None) is not None
         await until(lambda: first.cancelled() and second.cancelled())
-        assert [deadlines.remove(each, None) is None for each in (first, patient)] == [True, False]
+        assert [deadlines.remove(waiting, None) is None for waiting in (first, patient)] == [
+            True,
+            False,
+        ]
         assert patient.cancel()
         assert removed.cancel()
         await until(lambda: patient.done() and removed.done())

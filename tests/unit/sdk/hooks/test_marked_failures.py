@@ -78,7 +78,10 @@ def test_a_marked_request_fails_and_keeps_its_response(get: Any) -> None:
     assert (failed.status_code, failed.json()) == (200, {"code": 500})
     assert (failed.headers["ssg-failed"], good.headers.get("ssg-failed")) == ("2", None)
     report = _reported(core, spans)
-    assert [(each.status_class, each.is_marked) for each in report.calls] == [(2, True), (2, False)]
+    assert [(calls.status_class, calls.is_marked) for calls in report.calls] == [
+        (2, True),
+        (2, False),
+    ]
     assert [(e.failed, e.attributes["error.type"]) for e in report.spans] == [
         (True, "ConnectionError")
     ]

@@ -41,7 +41,7 @@ def tap(monkeypatch: pytest.MonkeyPatch) -> Iterator[LogTap]:
 
 
 def bodies_in(tap: LogTap) -> list[str]:
-    return [each.body for each in tap.inbox.take()[0]]
+    return [line.body for line in tap.inbox.take()[0]]
 
 
 def test_the_tap_leaves_logging_as_it_was(
@@ -71,7 +71,7 @@ def test_filters_apply_and_bad_records_do_no_harm(tap: LogTap) -> None:
     logger.error("private")
     logger.error("%d items", "many")
     lines, dropped = tap.inbox.take()
-    assert ([each.body for each in lines], dropped) == (["password ***"], 1)
+    assert ([line.body for line in lines], dropped) == (["password ***"], 1)
 
 
 def test_the_share_keeps_whole_requests_and_all_errors(tap: LogTap) -> None:

@@ -51,8 +51,8 @@ def contents(*reports: pb.TelemetryReport) -> Counter[str]:
     found = Counter[str]()
     for report in reports:
         found.update(spans=len(report.spans), logs=len(report.logs), samples=len(report.samples))
-        found.update(calls=sum(sum(each.counts) for each in report.calls))
-        found.update({f"lost {each.what}": each.count for each in report.losses})
+        found.update(calls=sum(sum(calls.counts) for calls in report.calls))
+        found.update({f"lost {loss.what}": loss.count for loss in report.losses})
     return +found
 
 
@@ -80,7 +80,7 @@ def test_without_a_collector_spans_are_dropped_and_calls_merged() -> None:
         "lost intervals": intervals - telemetry_limits.REPORT_INTERVALS_MAX,
     }
     assert report.spans[0].attributes["ssg.kept"] == "sampled"
-    assert max(sum(each.counts) for each in report.calls) <= 3 * 16
+    assert max(sum(calls.counts) for calls in report.calls) <= 3 * 16
 
 
 def test_the_largest_report_fits_a_collector() -> None:
@@ -137,15 +137,15 @@ def test_a_switch_is_not_an_error() -> None:
     """An alarm on errors that throws a switch can clear."""
     ruled = Ruled(switch="{name: rush, on: true}")
     ruled.begin().end()
-    assert [kind_of(each).status_class for each in ruled.counts.drain()] == [4]
+    assert [kind_of(series).status_class for series in ruled.counts.drain()] == [4]
 
 
 def test_a_full_inbox_counts_what_it_drops() -> None:
     """Each drop is reported once."""
     inbox = BoundedInbox[int](2)
     for count, expected in ((5, ([0, 1], 3)), (1, ([0], 0)), (3, ([0, 1], 1))):
-        for each in range(count):
-            inbox.put(each)
+        for index in range(count):
+            inbox.put(index)
         assert inbox.take() == expected
 
 
@@ -173,11 +173,11 @@ class _Handler(BaseHTTPRequestHandler):
 def pair() -> Iterator[list[FakeCollector]]:
     with ExitStack() as stack:
         collectors = [stack.enter_context(FakeCollector(name)) for name in "ab"]
-        for each in collectors:
-            thread = threading.Thread(target=each.serve_forever, args=(0.01,))
+        for collector in collectors:
+            thread = threading.Thread(target=collector.serve_forever, args=(0.01,))
             thread.start()
             stack.callback(thread.join)
-            stack.callback(each.shutdown)
+            stack.callback(collector.shutdown)
         yield collectors
 
 
@@ -196,24 +196,29 @@ def test_processes_spread_and_avoid_a_closed_port(pair: list[FakeCollector]) -> 
     """A collector that cannot be reached leaves no report in doubt."""
     closed = CollectorEndpoint("c", "127.0.0.1", free_port(), None, "")
     for _ in range(40):
-        assert send(courier_to(closed, *(each.endpoint for each in pair)), ReportOutbox(bytes(16)))
-    assert all(each.reports for each in pair)
+        assert send(
+            courier_to(closed, *(collector.endpoint for collector in pair)), ReportOutbox(bytes(16))
+        )
+    assert all(collector.reports for collector in pair)
     assert contents(*pair[0].reports, *pair[1].reports) == {"calls": 40}
 
 
 @pytest.mark.parametrize("status", [0, 503])
 def test_a_report_in_doubt_stays_with_its_collector(pair: list[FakeCollector], status: int) -> None:
     """New calls move to another collector at once, and the doubtful report is repeated later."""
-    courier, outbox = courier_to(*(each.endpoint for each in pair)), ReportOutbox(bytes(16))
+    courier, outbox = (
+        courier_to(*(collector.endpoint for collector in pair)),
+        ReportOutbox(bytes(16)),
+    )
     assert send(courier, outbox)
-    first, second = sorted(pair, key=lambda each: -len(each.reports))
+    first, second = sorted(pair, key=lambda collector: -len(collector.reports))
     first.status = status
     assert not send(courier, outbox)
     assert not send(courier, outbox)
     first.status = 200
     assert courier.deliver(outbox, SENDER, is_last=True)
-    assert [each.sequence for each in second.reports] == [3]
-    assert [each.sequence for each in first.reports if each.sequence != 2] == [1]
+    assert [report.sequence for report in second.reports] == [3]
+    assert [report.sequence for report in first.reports if report.sequence != 2] == [1]
     assert first.reports[-1].sequence == 2
 
 
@@ -235,4 +240,4 @@ def test_rejected_reports_are_counted_and_logged_once(
     for pair[0].status in (403, 403, 200):
         assert send(courier, outbox)
     assert contents(pair[0].reports[-1]) == {"calls": 1, "lost calls": 2}
-    assert len([each for each in caplog.records if each.levelno >= logging.WARNING]) == 1
+    assert len([record for record in caplog.records if record.levelno >= logging.WARNING]) == 1

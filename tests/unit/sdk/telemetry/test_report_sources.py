@@ -33,7 +33,7 @@ from ssgovern.sdk.telemetry.settings import (
 )
 from ssgovern.server.node.config.load import _CLIENT_VARIABLES
 
-NAMES = [each.name for each in fields(ReportSettings)]
+NAMES = [field.name for field in fields(ReportSettings)]
 
 
 def values_of(readings: list[Measurement]) -> dict[str, float]:
@@ -48,7 +48,7 @@ def test_a_bad_variable_is_named_and_the_others_apply() -> None:
     given = {"": "Off", "_TRACE_SHARE": " 5% ", "_LOG_LEVEL": '"WARN"', "_LOG_SHARE": "nan"}
     changes, faults = read_environment({f"SS_GOVERN_REPORT{k}": v for k, v in given.items()})
     assert changes == {"enabled": False, "trace_share": 0.05, "log_level": logging.WARNING}
-    assert [each.split(":")[0] for each in faults] == ["SS_GOVERN_REPORT_LOG_SHARE is ignored"]
+    assert [fault.split(":")[0] for fault in faults] == ["SS_GOVERN_REPORT_LOG_SHARE is ignored"]
     assert {f"SS_GOVERN_REPORT_{name.upper()}" for name in NAMES[1:]} <= _CLIENT_VARIABLES
 
 
@@ -88,9 +88,9 @@ def test_a_request_and_its_calls_are_kept_together(
         call.end()
     CURRENT.reset(token)
     admission.end(own_status)
-    assert [each.kept for each in spans] == kept
-    assert len({each.span_id for each in spans}) == len(spans)
-    assert all(each.parent_id == spans[-1].span_id for each in spans[:-1])
+    assert [span.kept for span in spans] == kept
+    assert len({span.span_id for span in spans}) == len(spans)
+    assert all(span.parent_id == spans[-1].span_id for span in spans[:-1])
 
 
 @pytest.mark.parametrize("is_instrumented", [False, True])
@@ -174,7 +174,7 @@ def test_linux_is_read_from_its_files(tmp_path: Path, version: int) -> None:
         "container.memory.utilization": 0.5,
     }
     assert {name: found[name] for name in expected} == expected
-    assert [each for each in found if "filesystem.usage" in each] == ["system.filesystem.usage /"]
+    assert [name for name in found if "filesystem.usage" in name] == ["system.filesystem.usage /"]
 
 
 POD = f"/kubepods.slice/kubepods-pod1.slice/cri-containerd-{'5a' * 32}.scope"
@@ -229,7 +229,7 @@ def test_other_systems_are_read_by_psutil(tmp_path: Path) -> None:
 def test_one_process_reports_the_machine() -> None:
     """Another one takes over when it ends."""
     first, second, scope = MachineClaim(), MachineClaim(), os.urandom(8).hex()
-    assert [each.acquire(scope) for each in (first, second, first)] == [True, False, True]
+    assert [claim.acquire(scope) for claim in (first, second, first)] == [True, False, True]
     first.release()
     assert second.acquire(scope)
     second.release()

@@ -22,9 +22,9 @@ def test_a_repeated_call_is_not_confirmed_twice(outcome: Any) -> None:
 
         async def buy() -> None:
             async with shop.registry.transaction():
-                for each in (outcome, 200):
+                for result in (outcome, 200):
                     await shop.money.join(1)
-                    ruled.call({"*": each}, method="POST", path="/hold")
+                    ruled.call({"*": result}, method="POST", path="/hold")
                     ruled.now_s += 1
 
         with pytest.raises(Refused, match="POST /hold of orders failed"):

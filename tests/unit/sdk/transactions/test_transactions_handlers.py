@@ -173,8 +173,8 @@ def test_what_a_handler_of_0_4_returns_never_fails_it(caplog: pytest.LogCaptureF
 
         for name in values:
             shop.registry.resource(name).do(returning)
-        for each in "ab":
-            outcome = await shop.registry.saga(each, [(name, 1) for name in values])
+        for saga_id in "ab":
+            outcome = await shop.registry.saga(saga_id, [(name, 1) for name in values])
             assert (outcome.state, outcome.results) == ("committed", {"plain": 7})
 
     run()

@@ -294,9 +294,9 @@ async def test_the_check_decides_for_an_initiator_that_died(shop: Shop) -> None:
     with pytest.raises(asyncio.CancelledError):
         await send("before")
     outcomes = [
-        await shop.registry.transaction_outcome(each, wait=20) for each in ("after", "before")
+        await shop.registry.transaction_outcome(saga_id, wait=20) for saga_id in ("after", "before")
     ]
-    assert [each.state for each in outcomes] == ["committed", "undone"]
+    assert [outcome.state for outcome in outcomes] == ["committed", "undone"]
     assert shop.effects == ["after", "do stock"]
 
 

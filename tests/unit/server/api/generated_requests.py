@@ -56,9 +56,9 @@ def requests_for(operation: Operation, mode: str, cache: pytest.Cache) -> list[G
     key = f"generated_requests/{operation.id}-{mode}"
     sources, kept = cache.get(key, ("", ""))
     if sources != _sources():
-        kept = repr([tuple(each) for each in _generate(operation, mode)])
+        kept = repr([tuple(request) for request in _generate(operation, mode)])
         cache.set(key, (_sources(), kept))
-    return [GeneratedRequest(*each) for each in ast.literal_eval(kept)]
+    return [GeneratedRequest(*fields) for fields in ast.literal_eval(kept)]
 
 
 @functools.cache

@@ -134,7 +134,7 @@ def test_token_usage_is_reported() -> None:
     async def body(stage: Stage) -> None:
         admin, admin_token = await set_up(stage)
         used, unused = [await new_token(admin, "reader") for _ in range(2)]
-        id_, idle_id = (each.split("_")[1] for each in (used, unused))
+        id_, idle_id = (token.split("_")[1] for token in (used, unused))
 
         async def uses(name: str) -> TokenUses:
             asking = await who(stage, admin_token, name)
@@ -382,7 +382,7 @@ def test_hashes_and_tokens_are_never_listed() -> None:
         admin, token = await set_up(stage)
         answer = await command(admin, question=native_pb2.AccessQuestion())
         assert answer.enforced
-        assert [each.id for each in answer.state.tokens] == [token.split("_")[1]]
+        assert [access_token.id for access_token in answer.state.tokens] == [token.split("_")[1]]
         assert answer.state.tokens[0].hash == b""
         assert token.split("_")[2].encode() not in answer.SerializeToString()
         with_hash = native_pb2.AccessUserChange(name="ann", create=True, password_hash="x")
@@ -457,7 +457,7 @@ def test_operator_changes_and_denials_are_audited() -> None:
         assert await refused(late.hello(token=token[:-1])) is ErrorCode.UNAUTHENTICATED
         assert await refused(reader.ask(MessageType.AUDIT)) is ErrorCode.PERMISSION_DENIED
         answer = native_pb2.AuditResponse.FromString(await admin.ask(MessageType.AUDIT))
-        seen = [(each.action, each.outcome) for each in reversed(answer.entries)]
+        seen = [(entry.action, entry.outcome) for entry in reversed(answer.entries)]
         assert seen == [
             ("create_token", "ok"),
             ("create_token", "ok"),
@@ -467,12 +467,12 @@ def test_operator_changes_and_denials_are_audited() -> None:
             ("hello", "unauthenticated"),
             ("audit", "permission_denied"),
         ]
-        assert all(each.origin and each.time_ms for each in answer.entries)
-        assert [each.number for each in answer.entries] == list(range(7, 0, -1))
+        assert all(entry.origin and entry.time_ms for entry in answer.entries)
+        assert [entry.number for entry in answer.entries] == list(range(7, 0, -1))
         assert token.split("_")[2].encode() not in answer.SerializeToString()
         page = native_pb2.AuditRequest(limit=2, before=4)
         answer = native_pb2.AuditResponse.FromString(await admin.ask(MessageType.AUDIT, page))
-        assert [each.number for each in answer.entries] == [3, 2]
+        assert [entry.number for entry in answer.entries] == [3, 2]
 
     simulate(body)
 
@@ -558,7 +558,7 @@ def test_the_audit_records_previous_values() -> None:
         answer = native_pb2.AuditResponse.FromString(await admin.ask(MessageType.AUDIT))
         gone, nothing, wanted, changed = [answer.entries[at] for at in (1, 0, 2, 3)]
         assert changed.target == "prod/default/orders/a"
-        assert {each.name: (each.before, each.after) for each in changed.changes} == {
+        assert {field.name: (field.before, field.after) for field in changed.changes} == {
             "weight": ("100", "3"),
             "enabled": ("yes", "no"),
             "metadata.note": ("", "x"),
@@ -586,6 +586,6 @@ def test_the_audit_is_there_after_a_restart() -> None:
             admin = await who(stage, tokens[0], "admin")
             await new_token(admin, "reader")
             answer = native_pb2.AuditResponse.FromString(await admin.ask(MessageType.AUDIT))
-            assert [each.number for each in answer.entries] == [2, 1]
+            assert [entry.number for entry in answer.entries] == [2, 1]
 
     run_world(5, first, second)

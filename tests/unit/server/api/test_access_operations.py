@@ -77,10 +77,10 @@ class Trial:
     def state(self) -> object:
         """Return a value that changes with every write, except for ZooKeeper's sessions."""
         revisions = {
-            key: each.revision
+            key: topic.revision
             for shard in self._node.states
             for topics in (shard.services, *(part.topics for part in shard.parts.values()))
-            for key, each in topics.items()
+            for key, topic in topics.items()
             if not (key.namespace == SYSTEM_NAMESPACE and "zookeeper" in str(key))
         }
         return revisions, self._node.access.state
@@ -89,7 +89,7 @@ class Trial:
         """Send a request without each of its rights, and then with them."""
         await self.prepare(case)
         # `a|b` is the right a, where a refusal names b.
-        rights = {each.partition("|")[0]: each.rpartition("|")[2] for each in case.rights.split()}
+        rights = {part.partition("|")[0]: part.rpartition("|")[2] for part in case.rights.split()}
         caller = f"token {self.scene.token.split('_')[1]}", way.interface
         for missing, named in rights.items():
             # No role can have `admin` in one namespace.
@@ -101,17 +101,19 @@ class Trial:
                     return
                 if answer.text and f"the right '{named}'" not in answer.text:
                     yield f"the refusal does not name {named}: {answer.text}"
-                audited = [(each.who, each.way, each.outcome) for each in self.entries]
+                audited = [(entry.who, entry.way, entry.outcome) for entry in self.entries]
                 if audited != [(*caller, "permission_denied")]:
                     yield f"without {missing}, the audit log has {audited}"
         await self.grant(rights)
         if (answer := await self.send(way)).outcome != case.outcome:
             yield f"with its rights: {answer}"
-        audited = [(it.who, it.way, it.outcome == "ok", it.operation) for it in self.entries]
+        audited = [
+            (entry.who, entry.way, entry.outcome == "ok", entry.operation) for entry in self.entries
+        ]
         if audited != [(*caller, case.outcome == "ok", case.operation)]:
             yield f"the audit log has {audited}"
-        for each in self.entries:
-            bare = native_pb2.AuditEntry(operation=each.operation, subject=each.subject)
+        for entry in self.entries:
+            bare = native_pb2.AuditEntry(operation=entry.operation, subject=entry.subject)
             if describe(renderers()["zh"], bare).isascii():
                 yield "the console has no phrase for the operation"
 
@@ -166,7 +168,7 @@ def test_all_interfaces_agree(area: str, play: Play) -> None:
         for case in AREAS[area]:
             for way in case.ways:
                 cell = f"{case.operation} by {way.interface} {way.route}"
-                faults.extend([f"{cell}: {each}" async for each in trial.faults(case, way)])
+                faults.extend([f"{cell}: {fault}" async for fault in trial.faults(case, way)])
 
     play(body, is_cluster=area == "admins")
     assert not faults, "\n".join(dict.fromkeys(faults))
@@ -184,7 +186,9 @@ def test_a_missing_check_is_found(area: str, play: Play, monkeypatch: pytest.Mon
     async def body(trial: Trial) -> None:
         for case in AREAS[area]:
             removed[0] = case.operation.replace("propose", "publish")
-            for way in (it for it in case.ways if (case.operation, it.interface) not in opened):
+            for way in (
+                route for route in case.ways if (case.operation, route.interface) not in opened
+            ):
                 async with aclosing(trial.faults(case, way)) as faults:
                     if (await anext(faults, "")).startswith("admitted without"):
                         opened.add((case.operation, way.interface))
@@ -201,10 +205,14 @@ def test_a_change_outside_a_guard_is_refused(
     """If a handler of the HTTP API or the console forgets its guard, it can change nothing."""
 
     async def body(trial: Trial) -> None:
-        for case in (it for it in AREAS[area] if it.outcome == "ok" and "secret" not in it.rights):
-            for way in (it for it in case.ways if it.interface in ("http", "console")):
+        for case in (
+            candidate
+            for candidate in AREAS[area]
+            if candidate.outcome == "ok" and "secret" not in candidate.rights
+        ):
+            for way in (route for route in case.ways if route.interface in ("http", "console")):
                 await trial.prepare(case)
-                await trial.grant(each.partition("|")[0] for each in case.rights.split())
+                await trial.grant(part.partition("|")[0] for part in case.rights.split())
                 with monkeypatch.context() as patch:
                     patch.setattr(guards, "forwarding", lambda **_: nullcontext())
                     before, answer = trial.state(), await trial.send(way)
@@ -247,11 +255,11 @@ def test_no_operation_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
             routes.add(method, path, name)
             wanted.add(name)
 
-    for each in OPERATIONS:
-        add(each.method, each.path, each.id)
+    for operation in OPERATIONS:
+        add(operation.method, operation.path, operation.id)
     monkeypatch.setattr(ConsoleSite, "on", lambda _, method, path, __: add(method, path, path))
     Console(Site(), int)
-    wanted |= {MessageType(each).name for each in GUARDS if each != MessageType.CAPABILITY}
+    wanted |= {MessageType(guard).name for guard in GUARDS if guard != MessageType.CAPABILITY}
     wanted |= set(map(".".join, _operations()))
     # `test_own_password` has the one operation that needs no right.
     covered = {*_NATIVE_READS.split(), *_CLIENTS_OWN.split(), "/do/me/password"}
@@ -273,7 +281,7 @@ def _guarded_operations() -> Iterator[str]:
             name = ".".join(path.relative_to(source.parent).with_suffix("").parts)
             for value in vars(import_module(name)).values():
                 held = value.values() if isinstance(value, dict) else [value]
-                yield from (each.operation for each in held if isinstance(each, Guard))
+                yield from (guard.operation for guard in held if isinstance(guard, Guard))
 
 
 def test_own_password(play: Play) -> None:
@@ -289,7 +297,7 @@ def test_own_password(play: Play) -> None:
             trial.entries.clear()
             form = {"current": current, "password": "another long one"}
             await api.post("/do/me/password", data=form, headers=headers)
-            audited = [(each.who, each.operation, each.outcome) for each in trial.entries]
+            audited = [(entry.who, entry.operation, entry.outcome) for entry in trial.entries]
             assert audited == [("ann", "access.own_password", outcome)]
 
     play(body)
@@ -299,8 +307,8 @@ def test_only_a_node_can_say_that_it_has_audited_a_request(play: Play) -> None:
     """A client that sets the mark of a forwarded request is audited all the same."""
 
     async def body(trial: Trial) -> None:
-        trial.scene.sdk._session.before_call = lambda it: setattr(it, "audited", True)
+        trial.scene.sdk._session.before_call = lambda message: setattr(message, "audited", True)
         for case in (AREAS["instances"][1], AREAS["items"][0], AREAS["admins"][-2]):
-            assert not [each async for each in trial.faults(case, case.ways[0])]
+            assert not [fault async for fault in trial.faults(case, case.ways[0])]
 
     play(body)

@@ -45,7 +45,7 @@ def key_of(service: str, namespace: str = "prod") -> ServiceKey:
 
 def grant(access: Access, *patterns: str) -> None:
     """Let the token `some` read services of the namespace prod, and `admin` do everything."""
-    roles = {"some": Role("some", tuple(Grant("prod", each, ("read",)) for each in patterns))}
+    roles = {"some": Role("some", tuple(Grant("prod", pattern, ("read",)) for pattern in patterns))}
     tokens = {name: Token(name, HASH, roles=(name,)) for name in ("some", "admin")}
     access.replace(AccessState({"zoe": User("zoe", "x", ("admin",))}, tokens, roles))
 
@@ -123,7 +123,7 @@ def test_an_event_wait_uses_current_rights() -> None:
         await admin.register("b", key=key_of("pay-1"))
         await admin.register("c", key=key_of("hidden-1"))
         answer = native_pb2.EventsResponse.FromString(await waiting)
-        assert [each.service.service for each in answer.events] == ["hidden-1"]
+        assert [event.service.service for event in answer.events] == ["hidden-1"]
         grant(stage.node.access)
         with pytest.raises(RefusedError) as caught:
             await some.ask(MessageType.EVENTS, native_pb2.EventsRequest(newest=True))
@@ -175,6 +175,6 @@ def test_clients_see_services_come_and_go_with_their_rights() -> None:
                 ):
                     grant(stage.node.access, *patterns)
                     await until(has(following, *expected))
-                    assert [each.service for each in await some.services()] == list(expected)
+                    assert [service.service for service in await some.services()] == list(expected)
 
     run_world(0, program)

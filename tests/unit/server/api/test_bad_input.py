@@ -358,7 +358,7 @@ def test_no_request_before_hello() -> None:
     """All requests before the hello are rejected with the same code."""
 
     async def body(stage: Stage) -> None:
-        for type_ in (each for each in MessageType if each not in _HELLOS):
+        for type_ in (message_type for message_type in MessageType if message_type not in _HELLOS):
             raw = await stage.connect()
             with pytest.raises(RefusedError) as refused:
                 await raw.ask(type_)

@@ -91,5 +91,5 @@ def test_a_closed_connection_is_freed_without_the_collector(
             new = (uncollected - before).items()
             left = sum(n for kind, n in new if issubclass(kind, asyncio.Protocol))
 
-    ports = {f"{each}.port": str(free_port()) for each in ("seata", "zookeeper", "consul")}
+    ports = {f"{protocol}.port": str(free_port()) for protocol in ("seata", "zookeeper", "consul")}
     nacos_clients.with_nacos(tmp_path, body, ports | {"zookeeper.grace_ms": "10"})

@@ -46,7 +46,7 @@ async def claimed(raw: Raw, *ids: str) -> list[str]:
     request = native_pb2.ClaimRequest()
     request.claimed.add(service=key_to_wire(ORDERS), instance_ids=ids)
     answer = native_pb2.ClaimResponse.FromString(await raw.ask(MessageType.CLAIM, request))
-    return [each for item in answer.missing for each in item.instance_ids]
+    return [instance_id for item in answer.missing for instance_id in item.instance_ids]
 
 
 # --- standalone node ----------------------------------------------------------------------
@@ -283,7 +283,7 @@ def test_masks_in_requests() -> None:
         answer = native_pb2.ListServicesResponse.FromString(
             await raw.ask(MessageType.LIST_SERVICES, listing)
         )
-        assert [each.service.service for each in answer.services] == ["orders"]
+        assert [service.service.service for service in answer.services] == ["orders"]
         pattern = native_pb2.Pattern(namespace="prod", group="default")
         request = native_pb2.SubscribeRequest(pattern=pattern, shards=mine)
         request.known.add(service=key_to_wire(BILLING), epoch=1, revision=2)

@@ -81,15 +81,17 @@ def test_the_menu_shows_what_a_user_may_open(action: str, service: str, expected
     """A right in one namespace opens no page about the whole cluster."""
     who = Principal("ann", "user:ann")
     who.somewhere = {action: Reach([ServiceKey("prod", "*", service)])}
-    names = [each.name for each in menu_of(who).entries if not each.name.startswith("telemetry_")]
+    names = [
+        entry.name for entry in menu_of(who).entries if not entry.name.startswith("telemetry_")
+    ]
     assert names == expected.split()
-    tabs = [each.name for page in ("cluster", "sessions") for each in menu_of(who, page).tabs]
+    tabs = [tab.name for page in ("cluster", "sessions") for tab in menu_of(who, page).tabs]
     assert {*tabs} <= {"namespaces", "sites", "uses"}
 
 
 def test_an_administrator_reaches_every_page_from_14_entries() -> None:
     """A page is an entry of the menu, or a tab of one."""
-    entries = [each.name for each in menu_of(None).entries]
+    entries = [entry.name for entry in menu_of(None).entries]
     assert len(entries) <= 14
     for page in pages_of(None):
         menu = menu_of(None, page.name)

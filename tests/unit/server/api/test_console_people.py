@@ -84,7 +84,9 @@ def test_the_audit_says_what_was_done(entry: Entry, english: str, chinese: str) 
 def test_every_command_and_refused_request_has_words() -> None:
     """Audited native requests are shown as descriptions, never as message type names."""
     commands = native_pb2.ClusterCommandRequest.DESCRIPTOR.fields
-    entries = [Entry(way="native", action="cluster_command", detail=each.name) for each in commands]
+    entries = [
+        Entry(way="native", action="cluster_command", detail=command.name) for command in commands
+    ]
     entries += [Entry(way="native", action=name_of(type_), target="x") for type_ in GUARDS]
     for entry in entries:
         said = describe(renderers()["en"], entry)

@@ -41,7 +41,7 @@ def test_the_first_poll_fills_the_charts() -> None:
     nodes = {NodeId(1): Memory(10, 0), NodeId(2): Memory(20, 700), NodeId(3): Memory(30, 1_900)}
     asked_ms = rates.wanted_ms(BEGIN_MS)
     assert asked_ms == PERIOD_MS * limits.CHART_PERIODS_MAX
-    rates.take(BEGIN_MS, {node: each.says(BEGIN_MS, asked_ms) for node, each in nodes.items()})
+    rates.take(BEGIN_MS, {node: memory.says(BEGIN_MS, asked_ms) for node, memory in nodes.items()})
     points = list(rates.points)
     assert len(points) >= limits.CHART_PERIODS_MAX - 3
     # The oldest period of some nodes began before that of others.
@@ -59,7 +59,8 @@ def test_answers_add_what_is_new_and_count_nothing_twice() -> None:
         asked_ms = rates.wanted_ms(now_ms)
         late_ms = turn * 37 % 300
         rates.take(
-            now_ms + late_ms, {node: each.says(now_ms, asked_ms) for node, each in nodes.items()}
+            now_ms + late_ms,
+            {node: memory.says(now_ms, asked_ms) for node, memory in nodes.items()},
         )
         assert turn == 0 or asked_ms < 5 * PERIOD_MS
         now_ms += 1_000

@@ -30,7 +30,7 @@ def test_a_token_leaves_room_for_streams_of_others() -> None:
         async with serving(site) as port:
             port.change("a")
             greedy, other = (
-                f"authorization: {bearer(each)['authorization']}" for each in ("reader", "admin")
+                f"authorization: {bearer(role)['authorization']}" for role in ("reader", "admin")
             )
             for _ in range(16):
                 assert (await (await port.stream(greedy)).next())[0] == "snapshot"
@@ -90,8 +90,8 @@ def test_a_token_leaves_room_for_waits_of_others(tmp_path: Path) -> None:
             await greedy[number % 2].send(
                 encode_frame(Kind.REQUEST, MessageType.AWAIT_APPLIED, 1000 + number, body)
             )
-        for each in greedy:
-            await each.heartbeat()
+        for client in greedy:
+            await client.heartbeat()
         assert stage.node.push.applied.waits == most
         with pytest.raises(RefusedError, match="of them yours") as refused:
             await greedy[0].ask(MessageType.AWAIT_APPLIED, wait)

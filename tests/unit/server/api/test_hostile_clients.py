@@ -212,12 +212,14 @@ def test_a_slow_client_can_subscribe_again(
                 service=key_to_wire(ServiceKey("prod", "default", f"s{n}")), epoch=1, revision=1
             )
         asked = b"".join(
-            encode_frame(Kind.REQUEST, MessageType.SUBSCRIBE, 100 + n, each.SerializeToString())
-            for n, each in enumerate([*requests[:2], several])
+            encode_frame(
+                Kind.REQUEST, MessageType.SUBSCRIBE, 100 + n, subscribe_request.SerializeToString()
+            )
+            for n, subscribe_request in enumerate([*requests[:2], several])
         )
         await slow.send(asked)
         await asyncio.sleep(0.5)
-        [connection] = [each for each in stage.node.server._connections if each.subscriptions]
+        [connection] = [peer for peer in stage.node.server._connections if peer.subscriptions]
         assert connection.is_congested
         for number in list(connection.subscriptions):
             request = native_pb2.UnsubscribeRequest(subscription_id=number)

@@ -132,7 +132,7 @@ def test_each_operation_respects_the_scope_of_a_role(where: str, site: Guarded) 
     ):
         answer = site.ask(f"/api/v1{path}", headers=bearer("shop")).json()
         [found] = [answer[name] for name in ("services", "namespaces", "items") if name in answer]
-        assert [each.get("service", each.get("name", each)) for each in found] == told
+        assert [entry.get("service", entry.get("name", entry)) for entry in found] == told
         assert answer.get("next_page_token") is None
 
 
@@ -396,7 +396,7 @@ def test_one_user_logs_nobody_else_out(site: Guarded, monkeypatch: pytest.Monkey
     site.access.replace(AccessState({user.name: user for user in users}))
     bob = site.log_in("bob", "battery staple").headers["set-cookie"].partition(";")[0]
     anns = [site.cookie() for _ in range(5)]
-    there = [site.ask("/api/v1/status", headers={"cookie": each}).status_code for each in anns]
+    there = [site.ask("/api/v1/status", headers={"cookie": ann}).status_code for ann in anns]
     assert there == [401, 401, 200, 200, 200]
     assert site.ask("/api/v1/status", headers={"cookie": bob}).status_code == 200
 
@@ -459,7 +459,7 @@ def test_changes_and_denials_are_audited(site: Guarded) -> None:
     site.ask(ORDERS)
     site.log_in("ann", "not this one")
     page = site.audit.page(native_pb2.AuditRequest())
-    seen = [(each.who, each.action, each.outcome) for each in reversed(page.entries)]
+    seen = [(entry.who, entry.action, entry.outcome) for entry in reversed(page.entries)]
     assert seen == [
         ("token operator", "patch", "invalid_argument"),
         ("token reader", "patch", "permission_denied"),

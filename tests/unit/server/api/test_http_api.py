@@ -60,7 +60,7 @@ def test_a_service_is_returned_with_all_its_instances(site: Site) -> None:
     """Reading a service returns its instances as registered."""
     site.register("a", "b", metadata={"lane": "gray"}, zone="east")
     body = bodies.InstancePage.model_validate_json(site.ask(SERVICE).content)
-    assert [each["id"] for each in body.instances] == ["a", "b"]
+    assert [instance["id"] for instance in body.instances] == ["a", "b"]
     assert body.total == 2
     assert body.next_page_token is None
     first = body.instances[0]
@@ -102,7 +102,7 @@ def test_pages_of_a_service_are_all_of_one_revision(site: Site) -> None:
     tags = []
     while True:
         answer = site.ask(f"{SERVICE}?page_size=3&page_token={token}")
-        seen += [each["id"] for each in answer.json()["instances"]]
+        seen += [instance["id"] for instance in answer.json()["instances"]]
         tags.append(answer.headers["etag"])
         if answer.json()["next_page_token"] is None:
             break
@@ -165,7 +165,7 @@ def test_instances_are_filtered(query: str, ids: list[str], site: Site) -> None:
     site.register("c", zone="west", weight=0.0, metadata={"lane": "gray", "v": "1="})
     if "v%3D1" in query:
         query = query.replace("v%3D1=", "v=1%3D")
-    assert [each["id"] for each in page_ids(site, f"?{query}")] == ids
+    assert [page_id["id"] for page_id in page_ids(site, f"?{query}")] == ids
 
 
 def test_a_filter_scans_a_bounded_number_per_page(site: Site) -> None:
@@ -175,7 +175,7 @@ def test_a_filter_scans_a_bounded_number_per_page(site: Site) -> None:
     seen, token, pages = [], "", 0
     while token is not None:
         page = site.ask(f"{SERVICE}?zone=east&page_size=1&page_token={token}").json()
-        seen += [each["id"] for each in page["instances"]]
+        seen += [instance["id"] for instance in page["instances"]]
         token, pages = page["next_page_token"], pages + 1
     assert (seen, pages) == (["late"], 1)
 
@@ -205,7 +205,7 @@ def test_services_are_filtered(query: str, names: list[str], site: Site) -> None
         token: str | None = ""
         while token is not None:
             page = site.ask(f"{SERVICES}?{query}&page_size={size}&page_token={quote(token)}").json()
-            seen += [each["service"] for each in page["services"]]
+            seen += [service["service"] for service in page["services"]]
             token = page["next_page_token"]
         assert seen == names
 
@@ -227,7 +227,7 @@ def test_namespaces_are_listed_wherever_they_are(site: Site) -> None:
         token: str | None = ""
         while token is not None:
             page = site.ask(f"/api/v1/namespaces?page_size=2&page_token={quote(token)}").json()
-            seen += [each["namespace"] for each in page["namespaces"]]
+            seen += [entry["namespace"] for entry in page["namespaces"]]
             token = page["next_page_token"]
         assert seen == ["dev", "prod", "prod-2", "测试"]
     assert len(site.ask("/api/v1/namespaces?prefix=prod").json()["namespaces"]) == 2
@@ -243,7 +243,7 @@ class OneSilent(FarNodes):
     async def ask_all(self, *asked: Any, timeout_ms: int = 0) -> dict[NodeId, Any]:
         [found] = (await super().ask_all(*asked)).values()
         silence = DeadlineExceededError("it says nothing")
-        return {NodeId(each): silence if each == self._silent else found for each in (1, 2)}
+        return {NodeId(number): silence if number == self._silent else found for number in (1, 2)}
 
 
 @pytest.mark.parametrize(("silent", "status"), [(1, 504), (2, 200)])
@@ -269,11 +269,11 @@ def test_services_come_in_pages_in_the_order_of_their_names(site: Site) -> None:
     token: str | None = ""
     while token is not None:
         page = site.ask(f"{SERVICES}?page_size=1&page_token={quote(token)}").json()
-        seen += [(each["group"], each["service"]) for each in page["services"]]
+        seen += [(service["group"], service["service"]) for service in page["services"]]
         token = page["next_page_token"]
     assert seen == [("g1", "orders"), ("g1", "pay"), ("g1", "payout"), ("g2", "pay")]
     found = site.ask(f"{SERVICES}?group=g1&prefix=pay").json()
-    assert [each["service"] for each in found["services"]] == ["pay", "payout"]
+    assert [service["service"] for service in found["services"]] == ["pay", "payout"]
     assert found["complete"]
 
 
@@ -312,7 +312,9 @@ def test_reads_of_remote_shards_are_forwarded(site: Site) -> None:
     assert site.cluster_client.asked == [MessageType.GET]
     assert (there.json(), there.headers["etag"]) == (here.json(), here.headers["etag"])
     token = site.ask(f"{SERVICE}?page_size=2").json()["next_page_token"]
-    assert [each["id"] for each in page_ids(site, f"?page_size=2&page_token={token}")] == ["c"]
+    assert [page_id["id"] for page_id in page_ids(site, f"?page_size=2&page_token={token}")] == [
+        "c"
+    ]
     assert site.ask(f"{SERVICE}/instances/b").json()["instance"]["id"] == "b"
 
 
@@ -322,7 +324,7 @@ def test_only_the_requested_page_of_a_remote_list_is_decoded(site: Site) -> None
     site.register("a", "b", "unreadable")
     site.rig.registry.state_of(ORDERS).services[ORDERS].instances["unreadable"].encoded = b"\xff"
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
-    assert [each["id"] for each in page_ids(site, "?page_size=2")] == ["a", "b"]
+    assert [page_id["id"] for page_id in page_ids(site, "?page_size=2")] == ["a", "b"]
     assert site.ask(f"{SERVICE}/instances/b").status_code == 200
 
 
@@ -351,7 +353,7 @@ def test_services_of_all_nodes_come_in_one_order(site: Site) -> None:
     while token is not None:
         page = site.ask(f"{SERVICES}?page_size=4&page_token={quote(token)}").json()
         assert page["complete"]
-        seen += [each["service"] for each in page["services"]]
+        seen += [service["service"] for service in page["services"]]
         token = page["next_page_token"]
     assert seen == names
 
@@ -371,7 +373,7 @@ def test_a_local_listing_is_marked_partial(site: Site) -> None:
     site.register("a", key=other)
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
     page = site.ask(f"{SERVICES}?scope=node").json()
-    assert [each["service"] for each in page["services"]] == ["other"]
+    assert [service["service"] for service in page["services"]] == ["other"]
     assert not page["complete"]
 
 
@@ -395,7 +397,7 @@ def test_cluster_status_has_three_views(site: Site) -> None:
     assert summary["findings"][0]["check"] == "disk-full"
     assert site.ask("/api/v1/cluster/nodes").json()["nodes"][0]["name"] == "site"
     shards = site.ask("/api/v1/cluster/shards").json()["shards"]
-    assert [each["shard"] for each in shards] == list(range(256))
+    assert [shard["shard"] for shard in shards] == list(range(256))
     assert site.ask("/api/v1/status").json()["ready"]
 
 
@@ -520,11 +522,15 @@ def test_the_description_is_served_and_complete(site: Site) -> None:
     assert served == json.loads(json.dumps(openapi_document(OPERATIONS)))
     assert served["openapi"] == "3.1.0"
     described = [(path, method) for path, found in served["paths"].items() for method in found]
-    assert sorted(described) == sorted((each.path, each.method.lower()) for each in OPERATIONS)
+    assert sorted(described) == sorted(
+        (operation.path, operation.method.lower()) for operation in OPERATIONS
+    )
     text = json.dumps(served)
     for model in re.findall(r"#/components/schemas/(\w+)", text):
         assert model in served["components"]["schemas"]
-    ids = [each["operationId"] for path in served["paths"].values() for each in path.values()]
+    ids = [
+        operation["operationId"] for path in served["paths"].values() for operation in path.values()
+    ]
     assert len(set(ids)) == len(ids)
 
 
@@ -533,7 +539,7 @@ def test_the_description_is_served_and_complete(site: Site) -> None:
     # `test_http_fuzz.py` checks `getReporting`, which needs a whole node.
     # `openStream` answers with a WebSocket, whose messages `support.streamers` checks.
     [e for e in OPERATIONS if e.method == "GET" and e.id not in ("getReporting", "openStream")],
-    ids=lambda each: each.id,
+    ids=lambda operation: operation.id,
 )
 def test_responses_match_their_schemas(operation: Operation, site: Site) -> None:
     """A response matches its documented type, with no extra or missing fields."""

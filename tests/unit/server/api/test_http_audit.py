@@ -31,7 +31,7 @@ def test_an_instance_may_be_called_lease(site: Guarded) -> None:
     assert renewed.status_code == 200, renewed.text
     site.ask(path, "DELETE", headers=bearer("operator"))
     page = site.audit.page(native_pb2.AuditRequest())
-    assert [each.action for each in page.entries] == ["delete", "put"]
+    assert [entry.action for entry in page.entries] == ["delete", "put"]
 
 
 def test_logins_and_failed_logins_are_audited(site: Guarded) -> None:
@@ -42,7 +42,9 @@ def test_logins_and_failed_logins_are_audited(site: Guarded) -> None:
         said = httpx.QueryParams(user=user, password="not this one").__str__().encode()
         assert site.ask("/login", "POST", headers=form, content=said).status_code == 401
     page = site.audit.page(native_pb2.AuditRequest())
-    seen = [(each.who, each.action, each.target, each.outcome) for each in reversed(page.entries)]
+    seen = [
+        (entry.who, entry.action, entry.target, entry.outcome) for entry in reversed(page.entries)
+    ]
     assert seen == [
         ("ann", "log in", "ann", "ok"),
         ("anybody", "log in", "ann", "unauthenticated"),
@@ -90,8 +92,8 @@ def test_request_bodies_are_audited_without_secrets(site: Guarded) -> None:
     )
     page = site.audit.page(native_pb2.AuditRequest())
     wanted = [
-        (each.outcome, [(one.name, one.before, one.after) for one in each.changes])
-        for each in reversed(page.entries)
+        (entry.outcome, [(field.name, field.before, field.after) for field in entry.changes])
+        for entry in reversed(page.entries)
     ]
     fields = [
         ("weight", "", "7"),
@@ -127,8 +129,8 @@ def test_the_audit_records_previous_values(site: Guarded) -> None:
     change("DELETE")
     page = site.audit.page(native_pb2.AuditRequest())
     changes = [
-        {one.name: (one.before, one.after) for one in each.changes}
-        for each in reversed(page.entries)
+        {field.name: (field.before, field.after) for field in entry.changes}
+        for entry in reversed(page.entries)
     ]
     assert changes == [
         {"host": ("", "10.0.0.1"), "port": ("", "80"), "metadata.team": ("", "x")},
@@ -157,7 +159,7 @@ def test_the_audit_names_a_user_who_logged_out(site: Guarded) -> None:
     shown = {**cookie, CSRF_HEADER: site.gate.csrf(cookie)}
     assert site.ask("/logout", "POST", headers=shown).status_code == 204
     page = site.audit.page(native_pb2.AuditRequest(limit=4))
-    seen = [(each.who, each.target.rpartition("/")[2]) for each in page.entries]
+    seen = [(entry.who, entry.target.rpartition("/")[2]) for entry in page.entries]
     assert seen == [("ann", "logout"), ("ann", "ann"), ("ann", "drain"), ("ann", "ann")]
     assert site.ask("/logout", "POST", headers={"authorization": "Bearer none"}).status_code == 401
 
@@ -193,6 +195,10 @@ def test_bookkeeping_is_listed_only_on_request(site: Guarded) -> None:
     site.audit.note(node, "", "native", "publish", ledger, error=UnavailableError("down"))
     for _ in range(limits.AUDIT_ENTRIES_KEPT):
         site.audit.note(node, "", "native", "publish", ledger)
-    assert [each.number for each in site.audit.page(native_pb2.AuditRequest()).entries] == [3, 2, 1]
+    assert [entry.number for entry in site.audit.page(native_pb2.AuditRequest()).entries] == [
+        3,
+        2,
+        1,
+    ]
     asked = native_pb2.AuditRequest(bookkeeping=True, before=6)
-    assert [each.number for each in site.audit.page(asked).entries] == [5, 4, 3, 2, 1]
+    assert [entry.number for entry in site.audit.page(asked).entries] == [5, 4, 3, 2, 1]

@@ -521,7 +521,7 @@ def test_overview_pages_show_only_readable_services(page: str) -> None:
 
 def test_capabilities_replace_no_text() -> None:
     """Capabilities reuse no text key, since all pages share one table."""
-    keys = [*OWN_TEXTS, *(key for each in extensions() for key in each.texts)]
+    keys = [*OWN_TEXTS, *(key for extension in extensions() for key in extension.texts)]
     assert sorted(keys) == sorted(TEXTS)
 
 
@@ -535,7 +535,7 @@ def test_no_page_crashes_while_its_node_stops(tmp_path: Path) -> None:
             assert {"/", "/rules"} <= {*menu}
             stopping = PropertyMock(side_effect=ShuttingDownError("this node is stopping"))
             with patch.object(NodeBackend, "_serving", stopping):
-                assert [each for each in menu if (await http.get(each)).status_code == 500] == []
+                assert [path for path in menu if (await http.get(path)).status_code == 500] == []
 
     for_real(body, tmp_path, http=HttpConfig(port=port))
 

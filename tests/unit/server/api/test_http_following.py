@@ -37,8 +37,12 @@ def asked(site: Site, after: str = "", prefix: str = "pay-") -> bodies.Changes:
 def told(found: bodies.Changes) -> dict[str, tuple[list[str], list[str], bool]]:
     """Return, per service, the added and removed instances and whether it is a snapshot."""
     return {
-        each.service: ([one["id"] for one in each.upserted], each.removed, not each.since)
-        for each in found.services
+        service.service: (
+            [document["id"] for document in service.upserted],
+            service.removed,
+            not service.since,
+        )
+        for service in found.services
     }
 
 
@@ -128,7 +132,7 @@ def test_a_large_result_is_split() -> None:
     while found.more:
         found = asked(site, found.position)
         seen.append(told(found))
-    services = [name for each in seen for name in each]
+    services = [name for changes in seen for name in changes]
     assert len(seen) >= len(PAY)
     assert sorted(services) == [key.service for key in PAY]
 
@@ -162,7 +166,7 @@ def test_a_long_poll_returns_the_next_change() -> None:
         port.change("x", key=ORDERS)
         port.change("b", key=PAY[1])
         found = await waiting
-        assert [each["service"] for each in found["services"]] == ["pay-1"]
+        assert [service["service"] for service in found["services"]] == ["pay-1"]
         port.change("y", key=ORDERS)
         last = await wait(found["position"], "20ms")
         assert (last["services"], last["reset"], last["more"]) == ([], [], False)
@@ -190,7 +194,7 @@ def test_a_stream_of_many_services() -> None:
         assert (await events.next())[:2] == ("current", second[1])
         port.change("b", key=PAY[1])
         name, position, change = await events.next()
-        assert (name, [one["id"] for one in change["upserted"]]) == ("delta", ["b"])
+        assert (name, [document["id"] for document in change["upserted"]]) == ("delta", ["b"])
         assert change["shard"] == shard_of(*PAY[1])
         port.site.remove("a", key=PAY[0])
         port.site.rig.tell()
@@ -302,11 +306,11 @@ def test_response_size_is_independent_of_node_count(monkeypatch: pytest.MonkeyPa
         site.register("a", "b", "c", "d", "e", key=key)
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
     found = asked(site)
-    seen = [each.service for each in found.services]
+    seen = [service.service for service in found.services]
     assert len(seen) < 16
     while found.more:
         found = asked(site, found.position)
-        seen += [each.service for each in found.services]
+        seen += [service.service for service in found.services]
     assert sorted(seen) == sorted(key.service for key in services)
 
 
@@ -318,8 +322,8 @@ class OneLost(FarNodes):
     async def primaries_of(self, shards: Iterable[ShardId]) -> dict[NodeId, list[ShardId]]:
         wanted = list(shards)
         found = {
-            NodeId(2): [each for each in wanted if each != self.lost],
-            NodeId(0): [each for each in wanted if each == self.lost],
+            NodeId(2): [shard for shard in wanted if shard != self.lost],
+            NodeId(0): [shard for shard in wanted if shard == self.lost],
         }
         return {node: shards for node, shards in found.items() if shards}
 
@@ -343,6 +347,6 @@ def test_a_shard_that_is_lost_ends_no_stream_of_the_others(
         site.register("b", key=PAY[0])
         nodes.news_of[-1].on_change(Change(PAY[0], (), (), (), 0))
         name, _, change = await events.next()
-        assert (name, [one["id"] for one in change["upserted"]]) == ("delta", ["b"])
+        assert (name, [document["id"] for document in change["upserted"]]) == ("delta", ["b"])
 
     on_port(body)

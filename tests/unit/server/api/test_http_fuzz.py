@@ -46,7 +46,7 @@ async def ask(front: HttpApp, request: GeneratedRequest) -> Response:
     async with asyncio.timeout(90):
         await front(scope, receive, send)
     headers = {name.decode(): value.decode() for name, value in sent[0]["headers"]}
-    return sent[0]["status"], headers, b"".join(each.get("body", b"") for each in sent[1:])
+    return sent[0]["status"], headers, b"".join(message.get("body", b"") for message in sent[1:])
 
 
 def of_site(requests: Iterable[GeneratedRequest]) -> Iterator[Response]:

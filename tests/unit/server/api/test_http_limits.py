@@ -133,7 +133,7 @@ def test_an_upgrade_offer_is_ignored(size: int, is_chunked: bool) -> None:
     async def body(port: Port) -> None:
         sent = 2 * request + last
         said = await port.say(*(sent[at : at + size] for at in range(0, len(sent), size)))
-        statuses = [int(each[:3]) for each in said.split(b"HTTP/1.1 ")[1:]]
+        statuses = [int(part[:3]) for part in said.split(b"HTTP/1.1 ")[1:]]
         assert statuses == [201, 200, 200]
         assert port.site.rig.ids(ORDERS) == ["a"]
 
@@ -463,11 +463,11 @@ def test_an_address_pushes_out_its_own_idle_connections() -> None:
             gone = room.first_to_go(f"{number}")
             assert gone is not None
             room.on_closed(gone)
-    assert [each for each in room.idle if each.startswith("other")] == [
+    assert [connection for connection in room.idle if connection.startswith("other")] == [
         f"other {number}" for number in range(4)
     ]
-    for each in room.all():
-        room.on_closed(each)
+    for connection in room.all():
+        room.on_closed(connection)
     assert (len(room), room._idle_at, room._addresses) == (0, {}, {})
 
 

@@ -60,8 +60,8 @@ def test_a_stream_ends_with_the_right_to_it(roles: dict[str, str], code: ErrorCo
         port.change("a")
         listening = await port.stream(shown("reader"))
         other = await port.stream(shown("operator"))
-        for each in (listening, other):
-            assert (await each.next())[0] == "snapshot"
+        for events in (listening, other):
+            assert (await events.next())[0] == "snapshot"
         change_rights(site, roles, Grant("test", "default/*", ("read",)))
         async with asyncio.timeout(AT_ONCE_S):
             name, _, told = await listening.next()
@@ -116,7 +116,7 @@ def test_a_stream_of_many_services_begins_again_with_other_rights() -> None:
         async def begin(*services: str, position: str = "") -> tuple[Events, str]:
             """Grant read access to these services, stream until caught up, and return the
             position."""
-            grants = [Grant("prod", f"default/{each}", ("read",)) for each in services]
+            grants = [Grant("prod", f"default/{service}", ("read",)) for service in services]
             change_rights(site, {"reader": "some"}, *grants)
             last = f"last-event-id: {position}"
             events = await port.stream(shown("reader"), last, target=CHANGES)
@@ -158,7 +158,7 @@ def test_a_rights_change_restarts_a_multi_service_poll() -> None:
             said = json.loads(await (await waiting).read())
         assert (port.status, said["retry"]) == (503, "after_refresh")
         then = json.loads(await (await port.ask(again, shown("reader"))).read())
-        assert [each["service"] for each in then["services"]] == ["billing"]
+        assert [service["service"] for service in then["services"]] == ["billing"]
 
     on_port(body)
 

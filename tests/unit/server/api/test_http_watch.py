@@ -27,7 +27,7 @@ def on_port(body: Callable[[Port], Awaitable[None]]) -> None:
 
 
 def ids(told: dict[str, Any], name: str = "instances") -> list[str]:
-    return [each["id"] for each in told[name]]
+    return [instance["id"] for instance in told[name]]
 
 
 def let_be_forgotten(port: Port, *names: str) -> None:

@@ -371,7 +371,7 @@ def test_many_leases_are_renewed_at_once(site: Site) -> None:
     site.rig.places.set(shard_of("prod", "default", "s3"), "elsewhere")
     answer = site.ask("/api/v1/leases/renew", "POST", json={"leases": places})
     results = answer.json()["results"]
-    assert [number for number, each in enumerate(results) if not each["renewed"]] == [7]
+    assert [number for number, result in enumerate(results) if not result["renewed"]] == [7]
     assert results[7]["problem"]["code"] == ErrorCode.SESSION_UNKNOWN
     too_many = {"leases": places * 26}
     assert site.ask("/api/v1/leases/renew", "POST", json=too_many).status_code in (400, 413)
@@ -544,9 +544,10 @@ def test_subscribers_are_listed_with_their_positions(site: Site) -> None:
         Subscriber("07", "app", "10.0.0.9:1", 2, True, position, 0.0),
     )
     found = bodies.Subscribers.model_validate_json(site.ask(f"{SERVICE}/subscribers").content)
-    assert [(each.session_id, each.node_id, each.revision) for each in found.subscribers] == [
-        ("07", 2, 9)
-    ]
+    assert [
+        (subscriber.session_id, subscriber.node_id, subscriber.revision)
+        for subscriber in found.subscribers
+    ] == [("07", 2, 9)]
     assert found.complete
     for lacking, count in (("1.9", 0), ("1.10", 1)):
         answer = site.ask(f"{SERVICE}/subscribers?lacking={lacking}").json()

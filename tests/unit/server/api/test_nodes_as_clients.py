@@ -61,14 +61,16 @@ def test_only_nodes_act_on_behalf_of_others() -> None:
         await admin.hello(token=f"ssg_t_{SECRET}")
         await node.hello(token=await node.answer_as_node(access.nodes))
         authors = []
-        for number, each in enumerate((admin, node)):
+        for number, client in enumerate((admin, node)):
             version = configuration_pb2.ConfigVersion(
                 type="text", content=b"%d" % number, author="ann"
             )
             request = configuration_pb2.PublishConfigRequest(
                 item=key_to_wire(CART._replace(service=f"item-{number}")), version=version
             )
-            said = await each.ask(MessageType.CAPABILITY, request_to("config", "publish", request))
+            said = await client.ask(
+                MessageType.CAPABILITY, request_to("config", "publish", request)
+            )
             authors.append(configuration_pb2.PublishConfigResponse.FromString(said).version.author)
         assert authors == ["token t", "ann"]
         reach = key_to_wire(ServiceKey("prod", "config@@default", "item-1"))
@@ -76,8 +78,8 @@ def test_only_nodes_act_on_behalf_of_others() -> None:
             namespace="prod", group="default", reach=[reach]
         )
         seen = []
-        for each in (admin, node):
-            said = await each.ask(MessageType.CAPABILITY, request_to("config", "list", asked))
+        for client in (admin, node):
+            said = await client.ask(MessageType.CAPABILITY, request_to("config", "list", asked))
             found = configuration_pb2.ListConfigResponse.FromString(said).items
             seen.append([line.item.service for line in found])
         assert seen == [["item-0", "item-1"], ["item-1"]]

@@ -30,7 +30,7 @@ async def events(raw: Raw, **fields: Any) -> native_pb2.EventsResponse:
 
 
 def kinds(answer: native_pb2.EventsResponse) -> list[str]:
-    names = [native_pb2.EventKind.Name(each.kind) for each in answer.events]
+    names = [native_pb2.EventKind.Name(event.kind) for event in answer.events]
     return [name.removeprefix("EVENT_").lower() for name in names]
 
 
@@ -78,7 +78,7 @@ def test_sessions_come_in_pages_each_once() -> None:
         after = b""
         while True:
             page = await sessions(looker, client_name="sHOP", page_size=3, after=after)
-            found += [each.session_id for each in page.sessions]
+            found += [session.session_id for session in page.sessions]
             after = page.next_after
             if not after:
                 break
@@ -111,16 +111,16 @@ def test_instance_changes_produce_events() -> None:
             "registered", "replaced", "updated", "out_of_service", "in_service", "deregistered",
         ]  # fmt: skip
         replaced, updated = answer.events[1], answer.events[2]
-        assert [(each.name, each.before, each.after) for each in replaced.changes] == [
+        assert [(field.name, field.before, field.after) for field in replaced.changes] == [
             ("weight", "1", "2"),
             ("metadata.lane", "", "gray"),
         ]
-        assert [(each.name, each.before, each.after) for each in updated.changes] == [
+        assert [(field.name, field.before, field.after) for field in updated.changes] == [
             ("weight", "2", "50")
         ]
-        assert {each.session_id for each in answer.events} == {session_of("one")}
-        assert [each.revision for each in answer.events] == list(range(2, 8))
-        assert all(each.address == "10.0.0.1:8080" and each.time_ms for each in answer.events)
+        assert {event.session_id for event in answer.events} == {session_of("one")}
+        assert [event.revision for event in answer.events] == list(range(2, 8))
+        assert all(event.address == "10.0.0.1:8080" and event.time_ms for event in answer.events)
         assert answer.last == 6
 
     simulate(body)
@@ -140,7 +140,7 @@ def test_the_end_of_a_session_says_why() -> None:
         looker = await stage.client("looker")
         found = await events(looker)
         told = zip(kinds(found), found.events, strict=True)
-        assert [(kind, each.instance_id) for kind, each in told][3:] == [
+        assert [(kind, event.instance_id) for kind, event in told][3:] == [
             ("left", "b"),
             ("expired", "a"),
             ("unhealthy", "p"),
@@ -159,10 +159,10 @@ def test_events_of_one_service_alone() -> None:
             await raw.register("a", key=key)
         names = {"namespace": "prod", "group": "default", "service": "orders"}
         found = await events(raw, **names)
-        assert ([each.service.service for each in found.events], found.last) == (["orders"], 3)
+        assert ([event.service.service for event in found.events], found.last) == (["orders"], 3)
         assert len((await events(raw, namespace="prod")).events) == 2
         assert [
-            each.service.namespace for each in (await events(raw, newest=True, limit=1)).events
+            event.service.namespace for event in (await events(raw, newest=True, limit=1)).events
         ] == ["dev"]
         with pytest.raises(RefusedError) as refused:
             await events(raw, service="orders")
@@ -232,7 +232,7 @@ def test_resuming_after_evicted_events_reports_the_loss() -> None:
         await raw.register("a")
         first = await events(raw)
         for number in range(limits.EVENTS_MAX // 1000 + 1):
-            await raw.register(*[f"i{number}-{each}" for each in range(1000)])
+            await raw.register(*[f"i{number}-{index}" for index in range(1000)])
         later = await events(raw, life=first.life, after=first.last, limit=1)
         assert later.lost
         assert not (await events(raw, life=b"another", after=first.last, limit=1)).lost
@@ -270,7 +270,7 @@ def test_a_scoped_reader_sees_only_its_events() -> None:
             expected = ["shop-cart"] if "service" in fields else ["orders", "shop-cart"]
             for raw, told in ((reader, expected), (shop, ["shop-cart"])):
                 answer = await events(raw, **fields)
-                assert [each.service.service for each in answer.events] == told, fields
+                assert [event.service.service for event in answer.events] == told, fields
         await events(reader, namespace="prod", group="default", service="orders")
         with pytest.raises(RefusedError) as refused:
             await events(shop, namespace="prod", group="default", service="orders")

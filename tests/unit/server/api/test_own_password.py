@@ -73,9 +73,9 @@ def test_a_new_password_ends_every_log_in(context: Desk) -> None:
     assert context.log_in("ann", OLD).status_code == 401
     assert context.log_in("ann", NEW).status_code == 303
     page = context.audit.page(native_pb2.AuditRequest())
-    entry = next(each for each in page.entries if each.target == PATH)
+    entry = next(audit_entry for audit_entry in page.entries if audit_entry.target == PATH)
     assert (entry.who, entry.outcome) == ("ann", "ok")
-    assert [(each.name, each.after) for each in entry.changes] == [("password", "a new one")]
+    assert [(field.name, field.after) for field in entry.changes] == [("password", "a new one")]
     assert not any(word in page.SerializeToString() for word in (b"horse", b"staple"))
 
 

@@ -106,10 +106,10 @@ def test_a_long_line_serves_the_newest_input_and_marks_abandoned_input() -> None
         queue = ReadQueue(lambda: bool(backlog), budget_bytes=8, patience_s=0.3)
 
         def offer(*inputs: bytes) -> None:
-            for each in inputs:
+            for chunk in inputs:
                 client = Client([])
                 client.handle = lambda data: handled.append((data, queue.is_input_abandoned))
-                queue.offer(client, each)
+                queue.offer(client, chunk)
 
         offer(b"12345678", b"old1", b"old2")
         await asyncio.sleep(0.5)

@@ -134,7 +134,7 @@ def test_a_login_removes_only_the_expired_tokens_of_that_person() -> None:
         access.Token(f"t{number}", bytes(32), owner=owner, expires_at_ms=until_ms)
         for number, (owner, until_ms) in enumerate([("bob", 1), ("bob", 9), ("ann", 1), ("bob", 9)])
     )
-    state = access.AccessState(users, {each.id: each for each in (old, live, other)})
+    state = access.AccessState(users, {token.id: token for token in (old, live, other)})
     change = access.decide_access(state, access.AddToken(new), 5, BUILT_IN).change
     assert change is not None
     assert change.removed_tokens == (old.id,)

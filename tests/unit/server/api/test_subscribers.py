@@ -63,8 +63,8 @@ def test_draining_goes_step_by_step() -> None:
                 assert release.removed
             await following
             [(changed, _), (_, removed)] = seen
-            assert [each.status for each in changed] == [Status.STOPPING]
-            assert [each.id for each in removed] == ["10.0.0.1:1"]
+            assert [instance.status for instance in changed] == [Status.STOPPING]
+            assert [instance.id for instance in removed] == ["10.0.0.1:1"]
 
     simulate(body)
 
@@ -96,7 +96,7 @@ def test_a_legacy_subscriber_is_not_awaited() -> None:
             release = await registration.deregister(wait=True)
             assert release.complete
             assert release.gone is not None
-            assert [each.client_name for each in release.gone.silent] == ["raw"]
+            assert [subscriber.client_name for subscriber in release.gone.silent] == ["raw"]
             [row] = (await a.subscribers("orders")).subscribers
             assert not row.says
             assert row.position is None
@@ -120,7 +120,7 @@ def test_a_lagging_subscriber_is_reported_at_the_deadline() -> None:
             assert release.removed
             assert not release.complete
             assert release.gone is not None
-            assert [each.client_name for each in release.gone.lacking] == ["raw"]
+            assert [subscriber.client_name for subscriber in release.gone.lacking] == ["raw"]
 
     simulate(body)
 
@@ -185,7 +185,11 @@ def test_reported_features_are_shared_but_not_interned() -> None:
     async def body(stage: Stage) -> None:
         for name in "ab":
             await (await stage.client(name)).ask(MessageType.SUBSCRIBE, request)
-        first, second = (each.features for each in stage.node.server._connections if each.features)
+        first, second = (
+            connection.features
+            for connection in stage.node.server._connections
+            if connection.features
+        )
         assert first is second
         assert sys.intern(request.features) is not first
 
@@ -201,7 +205,7 @@ def test_two_instances_on_one_host_are_told_apart() -> None:
             await b.register("web", host="10.0.0.1", port=2)
             async with a.subscribe("orders"), b.subscribe("orders"), c.subscribe("orders"):
                 listed = (await c.subscribers("orders")).subscribers
-        found = {each.client_name: each.instance_id for each in listed}
+        found = {subscriber.client_name: subscriber.instance_id for subscriber in listed}
         assert found == {"a": "10.0.0.1:1", "b": "10.0.0.1:2", "c": ""}
 
     simulate(body)

@@ -25,10 +25,13 @@ def test_a_port_and_a_polling_program_share_one_subscription(tmp_path):
         listed = await served.http["consul"].get("/v1/health/service/orders")
         assert len(listed.json()) == 1
         assert len(node.push.subscriptions.audience(ORDERS)) == 1
-        names = {it.client_name for it in (await registry.subscribers("orders")).subscribers}
+        names = {
+            subscriber.client_name
+            for subscriber in (await registry.subscribers("orders")).subscribers
+        }
         assert names == {"web", NODE_CLIENT_NAME}
         sockets = psutil.Process().net_connections("tcp")
-        dialled = [it for it in sockets if it.raddr == node.server.address]
+        dialled = [socket for socket in sockets if socket.raddr == node.server.address]
         assert len(dialled) == 1, "only the test's own client"
 
     with_protocols(tmp_path, "consul", body, {"http.port": str(port), "telemetry.start": "never"})

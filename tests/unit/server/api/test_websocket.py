@@ -15,7 +15,7 @@ from ssgovern.transport.tls import TlsListener
 
 pytestmark = pytest.mark.skipif(not hasattr(select, "epoll"), reason="parking needs Linux")
 
-PING, PONG = (Frame(it, b"").serialize(mask=True) for it in (Opcode.PING, Opcode.PONG))
+PING, PONG = (Frame(opcode, b"").serialize(mask=True) for opcode in (Opcode.PING, Opcode.PONG))
 
 
 class Handler(asyncio.Protocol):

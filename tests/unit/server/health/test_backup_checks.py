@@ -35,7 +35,7 @@ def test_only_a_backup_that_has_stopped_is_a_fault(
         report.facts.backup.taken_ms = 0 if age_ms is None else NOW_MS - age_ms
         report.facts.settings.update(settings)
     found = [*check_nodes(reports, (1, 2, 3)), *advise_backups(facts_of(reports))]
-    assert [f"{each.level} {each.check}" for each in found] == expected
+    assert [f"{finding.level} {finding.check}" for finding in found] == expected
 
 
 def test_older_nodes_do_not_claim_that_there_is_no_backup() -> None:

@@ -62,7 +62,7 @@ def test_a_mistake_on_two_nodes_is_one_warning(facts: dict[str, Any], check: str
     for report in reports[1:]:
         report.facts.MergeFrom(pb.NodeFacts(**facts))
     found = check_list(status(), facts_of(reports))
-    assert [(each.check, each.level) for each in found] == [(check, "warning")]
+    assert [(finding.check, finding.level) for finding in found] == [(check, "warning")]
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_a_mistake_on_two_nodes_is_one_warning(facts: dict[str, Any], check: str
 def test_a_mistake_in_the_layout_is_a_warning(cluster: ClusterStatus, check: str) -> None:
     """These follow from the metadata."""
     found = check_list(cluster, facts_of(sound()))
-    assert [(each.check, each.level) for each in found] == [(check, "warning")]
+    assert [(finding.check, finding.level) for finding in found] == [(check, "warning")]
 
 
 def test_anonymous_roles_are_judged_by_their_rights_and_tokens_by_their_life() -> None:
@@ -89,14 +89,20 @@ def test_anonymous_roles_are_judged_by_their_rights_and_tokens_by_their_life() -
     for age_ms in (90 * DAY_MS, 0):
         state.tokens.add(created_at_ms=NOW_MS - age_ms, expires_at_ms=NOW_MS + DAY_MS)
     found = check_access(state, {"reader": ["read"], "admin": ["admin"]}, facts_of(reports), NOW_MS)
-    assert [each.level for each in found] == ["advice", "warning", "warning", "warning", "advice"]
+    assert [finding.level for finding in found] == [
+        "advice",
+        "warning",
+        "warning",
+        "warning",
+        "advice",
+    ]
 
 
 def test_an_address_may_lead_nowhere_or_to_another_cluster() -> None:
     """A node that was started without its cluster's configuration answers all the same."""
     given = [Reached("10.0.0.1:7420", cluster_id=b"ours"), Reached("x:1", cluster_id=b"other")]
     found = check_reached(status(), given, [Reached("10.0.0.3:7420", "tls", "wrong name")])
-    assert [(each.check, each.nodes) for each in found] == [
+    assert [(finding.check, finding.nodes) for finding in found] == [
         ("other-cluster", ()),
         ("reach-tls", (3,)),
     ]
@@ -142,7 +148,7 @@ def test_a_revoked_token_is_a_fault_while_a_program_keeps_trying_it(
     state.tokens.add(id="t", revoked=True)
     reports[1].facts.expired_tokens["t"].CopyFrom(pb.TokenRefusals(count=count, last_ms=NOW_MS))
     found = check_access(state, {}, facts_of(reports), NOW_MS)
-    assert [(each.check, each.level) for each in found] == expected
+    assert [(finding.check, finding.level) for finding in found] == expected
 
 
 @pytest.mark.parametrize(
@@ -163,7 +169,7 @@ def test_an_expired_token_is_a_fault_while_a_program_is_refused(
     refusals = pb.TokenRefusals(count=count, last_ms=NOW_MS - ago_ms)
     reports[1].facts.expired_tokens["t"].CopyFrom(refusals)
     found = check_access(state, {}, facts_of(reports), NOW_MS)
-    assert [(each.check, each.level) for each in found] == expected
+    assert [(finding.check, finding.level) for finding in found] == expected
 
 
 @pytest.mark.parametrize(("action", "way"), [("list_config", "native"), ("GET /rules", "console")])
@@ -188,7 +194,9 @@ def test_repeated_denials_are_advice() -> None:
         for _ in range(times)
     ]
     found = check_denials(entries, NOW_MS)
-    assert [(each.level, each.detail) for each in found] == [("advice", "shop: register, 3 times")]
+    assert [(finding.level, finding.detail) for finding in found] == [
+        ("advice", "shop: register, 3 times")
+    ]
 
 
 @pytest.mark.parametrize("key", ["listen.trusted_network", "listen.published_locally"])
@@ -198,4 +206,4 @@ def test_a_trusted_network_needs_no_tls(key: str) -> None:
     for report in reports:
         report.facts.settings.update({"tls.cert": "", key: "true"})
     found = check_list(status(), facts_of(reports))
-    assert [(each.check, each.level) for each in found] == [("tls-off", "advice")]
+    assert [(finding.check, finding.level) for finding in found] == [("tls-off", "advice")]

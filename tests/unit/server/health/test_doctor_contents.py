@@ -26,7 +26,9 @@ def said(check: DoctorCheck, registry: Mock) -> list[str]:
     async def run() -> list[str]:
         registry.namespace = "prod"
         visit = DoctorVisit([registry], Mock(), {}, NOW_MS)
-        return [f"{each.level} {each.check}: {each.detail}" async for each in check(visit)]
+        return [
+            f"{finding.level} {finding.check}: {finding.detail}" async for finding in check(visit)
+        ]
 
     return asyncio.run(run())
 
@@ -57,7 +59,7 @@ def test_site_links(age_ms: int, problems: str, expected: list[str]) -> None:
 )
 def test_rollouts(fields: dict[str, Any], levels: list[str]) -> None:
     """A long wait for a person is only advice, and one that the plan asks for is nothing."""
-    assert [each.split()[0] for each in said(rollouts.check, with_rollout(fields))] == levels
+    assert [line.split()[0] for line in said(rollouts.check, with_rollout(fields))] == levels
 
 
 @pytest.mark.parametrize("by", ["shares", "weights"])
@@ -117,6 +119,8 @@ def test_gateways(
     registry = Mock()
     registry.services = AsyncMock(return_value=[])
     registry.configuration.groups = AsyncMock(return_value=["default"])
-    followers = Canned(subscribers=[Canned(rejection=each, features=()) for each in rejections])
+    followers = Canned(
+        subscribers=[Canned(rejection=rejection, features=()) for rejection in rejections]
+    )
     registry.configuration.followers = AsyncMock(return_value=followers)
     assert said(rules.check, registry) == expected

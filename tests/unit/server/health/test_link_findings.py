@@ -14,7 +14,7 @@ from ssgovern.server.health.nodes import check_nodes
 def findings_of(
     failed: list[tuple[int, int]], cause: str, live: tuple[int, ...] = (1, 2, 3)
 ) -> list[Finding]:
-    reports = [each for each in sound() if each.node_id in live]
+    reports = [node_report for node_report in sound() if node_report.node_id in live]
     for report in reports:
         for node in sorted({1, 2, 3} - {report.node_id}):
             link = report.facts.links.add(node_id=node)
@@ -92,4 +92,6 @@ def test_packet_loss_is_blamed_on_what_the_lossy_links_share(
     for (source, node), percent in lost.items():
         reports[source - 1].facts.links.add(node_id=node, lost_percent=percent)
     findings = check_nodes(reports, (1, 2, 3))
-    assert [(each.check, each.nodes) for each in findings] == [("packet-loss", n) for n in nodes]
+    assert [(finding.check, finding.nodes) for finding in findings] == [
+        ("packet-loss", n) for n in nodes
+    ]

@@ -49,7 +49,7 @@ def test_keys_change_the_rating_only_if_a_secret_can_be_unreadable(
     """Every difference is named."""
     health = health_of(with_keys(*held, used=used))
     assert health.word == word
-    assert [each.check[:5] for each in health.findings] == ["keys-"]
+    assert [finding.check[:5] for finding in health.findings] == ["keys-"]
 
 
 def certificate(position: int, age_ms: int, left_ms: int) -> Callable[[pb.NodeReport], None]:
@@ -103,7 +103,7 @@ def test_an_upgrade_and_a_rolling_change_of_settings_stay_good() -> None:
     reports[2].facts.status.version = "0.9.0"
     health = health_of(reports)
     assert health.word == "good"
-    assert [(each.check, each.detail) for each in health.findings] == [
+    assert [(finding.check, finding.detail) for finding in health.findings] == [
         ("settings-differ", "node 1: 9000; nodes 2, 3: 5000"),
         ("versions-differ", "nodes 1, 2: 1.0; node 3: 0.9.0"),
     ]
@@ -114,7 +114,9 @@ def test_ports_may_differ_in_number_but_not_in_being_open() -> None:
     reports = sound()
     for report, port in zip(reports, ("8848", "8858", "0"), strict=True):
         report.facts.settings["nacos.port"] = port
-    assert [each.detail for each in health_of(reports).findings] == ["nodes 1, 2: on; node 3: off"]
+    assert [finding.detail for finding in health_of(reports).findings] == [
+        "nodes 1, 2: on; node 3: off"
+    ]
     for report in reports[1:]:
         report.facts.settings["node.machine"] = "shared"
     assert health_of(reports).findings == ()

@@ -17,9 +17,9 @@ def _node(programs: int, machine: str = "", bound: str = "setting") -> NodeFacts
 )
 def test_the_largest_machine_counts_as_lost_unless_it_is_alone(machines: str, most: int) -> None:
     def problems(programs: int) -> list[str]:
-        facts = {at: _node(0, each) for at, each in enumerate(machines, 1)}
+        facts = {at: _node(0, machine) for at, machine in enumerate(machines, 1)}
         facts[1].polling.programs = programs
-        return [each.problem for each in check_polling_room(facts)]
+        return [finding.problem for finding in check_polling_room(facts)]
 
     assert problems(most) == []
     [problem] = problems(most + 1)
@@ -47,6 +47,6 @@ def test_a_node_that_a_fleet_does_not_use_is_named(
 ) -> None:
     """Regression: an added node was in no application's addresses, and `doctor` said nothing."""
     facts = {1: _node(programs), 2: _node(programs), 3: _node(0), 4: NodeFacts()}
-    for each in facts.values():
-        each.status.uptime_ms = uptime_ms
-    assert [each.nodes for each in check_polling_spread(facts)] == unused
+    for node in facts.values():
+        node.status.uptime_ms = uptime_ms
+    assert [finding.nodes for finding in check_polling_spread(facts)] == unused

@@ -27,7 +27,7 @@ def test_a_node_that_runs_is_mended_rather_than_replaced(cause: Cause, words: st
     reports = sound()[:2]
     reports[0].facts.links.add(node_id=3, failure="any words", cause=cause)
     away = found("node-away.candidate", "degraded", [3], name="n3", lost="")
-    sent = from_wire([to_wire(each) for each in check_nodes(reports, (1, 2))])
+    sent = from_wire([to_wire(finding) for finding in check_nodes(reports, (1, 2))])
     findings = list(with_causes([away, *sent]))
     assert [(e.level, words in e.remedy) for e in findings] == [
         ("degraded", True),

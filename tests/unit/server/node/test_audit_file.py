@@ -43,7 +43,7 @@ class Life:
 
     def seen(self) -> list[tuple[int, str]]:
         page = self.audit.page(native_pb2.AuditRequest())
-        return [(each.number, each.target) for each in reversed(page.entries)]
+        return [(entry.number, entry.target) for entry in reversed(page.entries)]
 
 
 def written(image: DiskImage, name: str = FILE) -> list[str]:
@@ -188,5 +188,5 @@ def test_anonymous_failures_evict_no_other_entries() -> None:
     assert known == ["b"], "one page holds the newest of all"
     second = Life(image)
     page = second.audit.page(native_pb2.AuditRequest(who="ann"))
-    assert [each.target for each in page.entries] == ["b", "a"]
+    assert [entry.target for entry in page.entries] == ["b", "a"]
     assert life.audit.lost == 0

@@ -26,7 +26,7 @@ def test_pages_cover_memory_and_files(monkeypatch: pytest.MonkeyPatch) -> None:
     async def numbers(audit: Audit, item: str) -> list[int]:
         request, found = native_pb2.AuditRequest(limit=7, item=item, with_files=True), list[int]()
         while entries := (await audit.search(request)).entries:
-            found += [each.number for each in entries]
+            found += [entry.number for entry in entries]
             request.before = found[-1]
         return found[::-1]
 
@@ -46,9 +46,9 @@ def test_pages_cover_memory_and_files(monkeypatch: pytest.MonkeyPatch) -> None:
         assert "audit.2.jsonl" in disk.names()
         restarted = Audit(lambda: 0)
         AuditLog(restarted).open(disk, 1)
-        for each in (audit, restarted):
-            assert await numbers(each, "") == list(range(1, 121))
-            assert await numbers(each, "订单.yaml") == list(range(3, 121, 3))
+        for searched in (audit, restarted):
+            assert await numbers(searched, "") == list(range(1, 121))
+            assert await numbers(searched, "订单.yaml") == list(range(3, 121, 3))
         monkeypatch.setattr(limits, "AUDIT_SEARCH_MS", -1)
         page = await audit.search(native_pb2.AuditRequest(item="absent", with_files=True))
         assert (len(page.entries), page.stopped_at_ms > 100) == (0, True)

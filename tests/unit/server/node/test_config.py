@@ -100,7 +100,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "processes": 5,
         "cluster.min_in_sync": 2,
         "cluster.acks": "primary",
-        **{f"zookeeper.{each}_root": "/a77" for each in ("dubbo", "services", "config")},
+        **{f"zookeeper.{kind}_root": "/a77" for kind in ("dubbo", "services", "config")},
         "seata.allowed_networks": "10.0.0.0/8",
         "sentinel.allowed_networks": "10.0.0.0/8",
         "seata.advertise": "10.0.0.1:8091",
@@ -342,7 +342,7 @@ def test_durability_interval() -> None:
 def test_the_example_shows_every_key_with_its_default() -> None:
     """Uncommenting the example file and those of the ports yields every key with its default."""
     of_ports = EXAMPLE.parents[1].glob("src/ssgovern/protocols/*/example.toml")
-    text = "".join(each.read_text(encoding="utf-8") for each in (EXAMPLE, *of_ports))
+    text = "".join(path.read_text(encoding="utf-8") for path in (EXAMPLE, *of_ports))
     tables = tomllib.loads(re.sub(r"(?m)^#(?=[a-z_]+ = )", "", text))
     shown = {
         f"{name}.{leaf}" if isinstance(value, dict) else name: said

@@ -51,7 +51,7 @@ def expressions() -> Iterator[str]:
     dashboard = json.loads(DASHBOARD.read_text("utf-8"))
     for panel in dashboard["panels"]:
         yield from (target["expr"] for target in panel.get("targets", ()))
-    yield from (each["query"]["query"] for each in dashboard["templating"]["list"][1:])
+    yield from (variable["query"]["query"] for variable in dashboard["templating"]["list"][1:])
 
 
 def test_there_is_something_to_check() -> None:

@@ -377,7 +377,7 @@ def test_read_only_shards_are_counted_separately() -> None:
     async def samples() -> dict[str, float]:
         node = cast("Node", SimpleNamespace(metadata=metadata))
         families = ClusterMetrics(node)._cluster()
-        return {one.name: one.value for each in families for one in each.samples}
+        return {sample.name: sample.value for family in families for sample in family.samples}
 
     found = asyncio.run(samples())
     assert found["ssgovern_cluster_shards_refusing_writes"] == 1

@@ -227,7 +227,7 @@ def test_heartbeats_are_sent_during_a_sync() -> None:
         began = len(stage.said)
         begun_at = asyncio.get_running_loop().time()
         index = await stage.driver.append(b"one", after=after)
-        beats = [each for each in stage.said[began:] if isinstance(each, Heartbeat)]
+        beats = [message for message in stage.said[began:] if isinstance(message, Heartbeat)]
         took_s = asyncio.get_running_loop().time() - begun_at
         # A majority has the entry early, but it is applied only once it is on our own disk.
         assert took_s >= 2.9
@@ -267,7 +267,7 @@ def test_a_stalled_loop_ticks_once() -> None:
                 process.world.after(60.0, process.resume)
                 await asyncio.sleep(0.01)
         assert (stage.driver.term, stage.driver.leader_id) == (1, PEER)
-        assert not [each for each in stage.said if isinstance(each, PreVote)]
+        assert not [message for message in stage.said if isinstance(message, PreVote)]
 
     act(play, ME, PEER, THIRD, seconds=200.0)
 
@@ -355,9 +355,9 @@ def test_a_restart_begins_from_the_snapshot() -> None:
         serving = asyncio.get_running_loop().create_task(again.driver.run())
         await again.lead()
         serving.cancel()
-        snapshot, *entries = [each for each in again.told if isinstance(each, MetadataEntry)]
+        snapshot, *entries = [event for event in again.told if isinstance(event, MetadataEntry)]
         assert snapshot.body == b"state at %d" % snapshot.index
-        assert [each.index for each in entries[:2]] == [snapshot.index + 1, snapshot.index + 2]
+        assert [entry.index for entry in entries[:2]] == [snapshot.index + 1, snapshot.index + 2]
 
     act(play)
 
@@ -373,7 +373,7 @@ def test_an_installed_snapshot_is_handed_out() -> None:
         theirs = RaftEntry(51, 3, b"more")
         stage.hear(Append(*ends, 50, 2, (theirs,), commit=51))
         await asyncio.sleep(0.2)
-        told = [each for each in stage.told if isinstance(each, MetadataEntry)]
+        told = [event for event in stage.told if isinstance(event, MetadataEntry)]
         assert told == [MetadataEntry(50, b"their state"), MetadataEntry(51, b"more")]
         assert stage.driver.applied_index == 51
 

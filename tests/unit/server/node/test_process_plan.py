@@ -34,8 +34,8 @@ def test_the_first_process_is_the_configured_node() -> None:
     assert first.model_dump(exclude={"node", "processes"}) == config.model_dump(
         exclude={"node", "processes"}
     )
-    assert [each.node.id for each in (first, second, third)] == [2, 10_002, 20_002]
-    assert {each.node.machine for each in (first, second, third)} == {"b/2"}
+    assert [node_config.node.id for node_config in (first, second, third)] == [2, 10_002, 20_002]
+    assert {node_config.node.machine for node_config in (first, second, third)} == {"b/2"}
     assert (third.node.name, third.advertised(0), third.http.port) == ("b-p2", "b:7424", 7425)
     assert third.data_dir == "ss-govern-data/process-2"
     assert (third.is_candidate, third.protocols) == (False, {})
@@ -48,7 +48,7 @@ def test_machines_with_one_host_name_stay_apart() -> None:
     clones = [configured(2, {**MEMBER, "node.name": name, "node.id": id_}) for id_ in "123"]
     nodes = [node for clone in clones for node in plan(clone, FRESH).values()]
     received = [with_all_sections().model_validate(values_of(node)) for node in nodes]
-    assert len({each.node.machine for each in received}) == 3
+    assert len({config.node.machine for config in received}) == 3
 
 
 def test_a_single_machine_founds_a_cluster_with_one_copy() -> None:

@@ -99,8 +99,8 @@ def test_all_counters_jump() -> None:
     assert index == found.snapshot.index
     assert (state.cluster_id, state.settings.copies) == (b"c" * 16, 3)
     assert state.map_version == 1 + JUMP
-    assert [each.session for each in state.sorted_nodes()] == [5 + JUMP] * 3
-    assert [each.candidate for each in state.sorted_nodes()] == [True, False, False]
+    assert [node_row.session for node_row in state.sorted_nodes()] == [5 + JUMP] * 3
+    assert [node_row.candidate for node_row in state.sorted_nodes()] == [True, False, False]
     row = state.rows[SHARD]
     assert (row.epoch, row.primary, row.in_sync, row.eligible) == (9 + JUMP, NOBODY, (), (ONE, TWO))
     assert row.version == 20 + JUMP
@@ -152,14 +152,14 @@ def test_a_crash_leaves_the_old_log_or_the_new_one() -> None:
 
     def check(machine: StoppedMachine) -> None:
         known = run(inspect_candidate(machine.open_disk, DATA))
-        voters = [each.node for each in known.voters]
+        voters = [voter.node for voter in known.voters]
         assert known.state.cluster_id == b"c" * 16
         if voters == [ONE, TWO, THREE]:
             assert known.index == 2
             assert known.term in (4, 4 + JUMP)
             run(recover(machine))
             known = run(inspect_candidate(machine.open_disk, DATA))
-            voters = [each.node for each in known.voters]
+            voters = [voter.node for voter in known.voters]
         assert voters == [ONE]
         assert known.index == 2 + JUMP
 

@@ -319,8 +319,10 @@ class Model:
         if batch.snapshot is not None:
             self.snapshot, self.entries = batch.snapshot, []
             self.allowed.append(self.state())
-        for each in batch.entries:
-            self.entries = [one for one in self.entries if one.index < each.index] + [each]
+        for raft_entry in batch.entries:
+            self.entries = [kept for kept in self.entries if kept.index < raft_entry.index] + [
+                raft_entry
+            ]
             self.allowed.append(self.state())
 
     def begin_compaction(self, snapshot: Snapshot) -> None:

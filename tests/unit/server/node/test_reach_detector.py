@@ -21,7 +21,7 @@ def at_fault(count: int, broken: list[tuple[int, int]]) -> list[int]:
         if is_at_fault(
             count - 1,
             [node for node in nodes if node not in reached[me]],
-            {node: each for node, each in reached.items() if node != me},
+            {node: peers for node, peers in reached.items() if node != me},
         )
     ]
 
@@ -68,7 +68,7 @@ def test_only_consecutive_checks_withdraw_a_node() -> None:
     """One check that passes resets the count."""
     detector = ReachDetector()
     checks = [True, True, False, True, True, True]
-    assert [detector.on_check(at_fault=each) for each in checks] == [False] * 5 + [True]
+    assert [detector.on_check(at_fault=check) for check in checks] == [False] * 5 + [True]
 
 
 def test_the_probation_doubles_with_each_relapse() -> None:

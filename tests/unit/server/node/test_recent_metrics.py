@@ -22,7 +22,7 @@ def test_metrics_are_kept_per_period_and_bounded() -> None:
         recent.tick(number * PERIOD_S, 0.0)
     now_s = number * PERIOD_S + 0.3
     details = recent.tell(now_s, 3 * limits.CHART_PERIOD_MS)
-    assert [each.entries for each in details.periods] == [number - 2, number - 1, number]
+    assert [period.entries for period in details.periods] == [number - 2, number - 1, number]
     assert list(details.periods[-1].pushes) == [0, number, 0]
     assert details.periods[-1].ended_ms in (299, 300)
     assert details.periods[-1].took_ms == limits.CHART_PERIOD_MS

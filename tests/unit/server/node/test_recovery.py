@@ -80,9 +80,9 @@ def named(epoch: int, revision: int, name: str) -> LogEntry:
 
 def snapshot_of(*entries: LogEntry) -> ShardState:
     state = ShardState(SHARD, make_part)
-    for each in entries:
-        record = log_pb2.Record.FromString(each.body)
-        state.apply(each.epoch, each.revision, record)
+    for log_entry in entries:
+        record = log_pb2.Record.FromString(log_entry.body)
+        state.apply(log_entry.epoch, log_entry.revision, record)
     return state
 
 

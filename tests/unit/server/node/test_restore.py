@@ -116,8 +116,8 @@ def test_a_restore_keeps_the_data_under_new_epochs() -> None:
         was, now = (list(read_instances(e.encoded for e in s.entries())) for s in (before, after))
         revisions = [before.services[e.key].revision for e in before.entries()]
         assert now == [
-            replace(each, healthy=False, lease_ms=limits.RESTORE_GRACE_MS, revision=revision)
-            for each, revision in zip(was, revisions, strict=True)
+            replace(instance, healthy=False, lease_ms=limits.RESTORE_GRACE_MS, revision=revision)
+            for instance, revision in zip(was, revisions, strict=True)
         ]
     assert list(new.states[SHARD].owned) == [RESTORE_LEASE]
     assert new.states[SHARD].position == LogPosition(EPOCH, 4)
@@ -252,7 +252,7 @@ def test_a_renamed_segment_is_not_backed_up() -> None:
     """A log file under another segment's name is corruption, not a shorter history."""
     machine = node()
     image = machine.image(f"{DATA}/wal")
-    [name] = [each for each in image.names() if each.endswith(".log")]
+    [name] = [file_name for file_name in image.names() if file_name.endswith(".log")]
     image.rename(name, "wal-00000000000000ff.log")
     with pytest.raises(CorruptionError, match="the header says segment"):
         run(back_up(machine, DATA))
@@ -261,6 +261,6 @@ def test_a_renamed_segment_is_not_backed_up() -> None:
 def test_a_shard_with_fewer_instances_than_its_manifest_is_refused() -> None:
     """Valid checksums do not make up for a missing instance."""
     backup = Backup(backed_up().open_disk(BACKUPS), NAME)
-    saved, chunks = next(each for each in backup.shards() if each[0].shard == SHARD)
+    saved, chunks = next(shard for shard in backup.shards() if shard[0].shard == SHARD)
     with pytest.raises(CorruptionError, match="2 instances, the manifest says 3"):
         state_of(saved._replace(instances=3), chunks)

@@ -73,12 +73,12 @@ def test_a_batch_is_one_message_for_each_node() -> None:
         asked = [node.propose("a", shard) for shard in BOTH]
         await settle()
         [first], [second] = batches(node), batches(node, THIRD)
-        assert [each[:4] for each in first.runs] == [(SHARD, 1, 1, 1), (OTHER, 1, 1, 1)]
+        assert [entry[:4] for entry in first.runs] == [(SHARD, 1, 1, 1), (OTHER, 1, 1, 1)]
         assert (first.messages, second.runs) == ([], first.runs)
         answer(node, PEER, *((shard, 1, 2, 1) for shard in BOTH))
         assert applied(node) == [1, 1]
         node.tell(*(Appended(shard, THIRD, 1, 1, 2, 1) for shard in BOTH))
-        assert [each.error for each in asked] == [None, None]
+        assert [waiter.error for waiter in asked] == [None, None]
         await settle()
         [news] = batches(node)
         assert news.runs == [(shard, 1, 2, 2, []) for shard in BOTH]
@@ -146,14 +146,14 @@ def test_an_unusual_run_takes_the_general_path() -> None:
         tell(node, run(SHARD, 5, "gap"), run(OTHER, 1, "a"))
         await settle()
         mismatch, held = batches(node)
-        assert [type(each) for each in mismatch.messages] == [Mismatch]
+        assert [type(message) for message in mismatch.messages] == [Mismatch]
         assert held.held == [(OTHER, 1, 2, 1)]
         node.agree(s0=row(1, 2, primary=2, epoch=2, version=2))
         await settle()
         tell(node, run(SHARD, 1, "old"), run(SHARD, 1, "new", epoch=2))
         await settle()
         [batch] = batches(node)
-        assert [type(each) for each in batch.messages] == [Mismatch, Fenced]
+        assert [type(message) for message in batch.messages] == [Mismatch, Fenced]
         assert node[SHARD].log.tail == LogPosition(1, 1)
 
     simulate(body)
@@ -198,6 +198,6 @@ def test_long_runs_are_split_over_frames() -> None:
         runs = [((ShardId(shard), 1, 1, 1, entries), [PEER]) for shard in range(7)]
         Outbox(ME, node.links, lambda: 1).flush(runs)
         assert max(len(sent[2]) for sent in node.links.sent) < limits.REPLICATION_BATCH_BYTES
-        assert [each[0] for batch in batches(node) for each in batch.runs] == list(range(7))
+        assert [entry[0] for batch in batches(node) for entry in batch.runs] == list(range(7))
 
     simulate(body)

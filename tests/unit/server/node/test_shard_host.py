@@ -281,7 +281,7 @@ def test_a_sole_primary_survives_a_full_disk() -> None:
         node.wal.full = True
         asked = [node.propose("a"), node.propose("b")]
         await settle()
-        assert all(isinstance(each.error, DiskFullError) for each in asked)
+        assert all(isinstance(waiter.error, DiskFullError) for waiter in asked)
         node.wal.full = False
         again = node.propose("a")
         await settle()

@@ -90,7 +90,7 @@ def test_a_shard_that_comes_does_not_wait_for_the_snapshots_of_all_others() -> N
         # Both snapshots exist until the installation completes; the newer one wins.
         assert driver.taken == 8
         found = await load_snapshots(disk, IDENTITY)
-        assert [each.position.revision for each in found] == [1] * 7 + [2]
+        assert [file.position.revision for file in found] == [1] * 7 + [2]
 
     asyncio.run(come_meanwhile())
 

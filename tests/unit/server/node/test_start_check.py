@@ -29,7 +29,7 @@ def config_of(data_dir: Path, **said: str) -> ServerConfig:
 
 
 def files_in(directory: Path) -> list[str]:
-    return sorted(str(each) for each in directory.rglob("*"))
+    return sorted(str(path) for path in directory.rglob("*"))
 
 
 def test_a_valid_setup_passes_and_leaves_no_trace(tmp_path: Path) -> None:

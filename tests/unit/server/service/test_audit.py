@@ -80,7 +80,7 @@ def test_a_program_that_is_refused_again_and_again_gets_few_entries() -> None:
     noted = Noted()
     for noted.now_ms in range(0, 600_001, 2_000):
         noted.audit.note(None, "10.0.0.1:9", "native", "hello", error=UnauthenticatedError("gone"))
-    assert [each.detail for each in noted.entries] == [
+    assert [entry.detail for entry in noted.entries] == [
         "gone",
         "and 299 more before it, not written gone",
     ]
@@ -112,4 +112,4 @@ def test_a_search_finds_what_pages_show(wanted: dict[str, Any], subjects: list[s
     ):
         audit.note(who, "::1", "http", "post", operation=operation, subject=subject)
     found = audit.page(native_pb2.AuditRequest(**wanted)).entries
-    assert [each.subject for each in found] == subjects
+    assert [entry.subject for entry in found] == subjects

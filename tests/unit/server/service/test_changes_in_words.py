@@ -44,4 +44,4 @@ def test_filtering_by_kind_decodes_no_other_events() -> None:
     reads = EventReads(recent, b"life", NodeId(1))
     wanted = [native_pb2.EVENT_DEREGISTERED, native_pb2.EVENT_EXPIRED]
     found = reads.read(native_pb2.EventsRequest(newest=True, kinds=wanted), None)
-    assert [each.kind for each in found.events] == [native_pb2.EVENT_DEREGISTERED]
+    assert [event.kind for event in found.events] == [native_pb2.EVENT_DEREGISTERED]

@@ -68,7 +68,11 @@ def test_many_rows_of_one_entry_are_summed_up() -> None:
     events.note(5, 1_000, records, before)
     [event] = events.newest(10, from_ms=1_000)
     *first, rest = event.decided
-    assert [each.sentence for each in first] == ["0 fell behind", "1 fell behind", "2 fell behind"]
+    assert [decision.sentence for decision in first] == [
+        "0 fell behind",
+        "1 fell behind",
+        "2 fell behind",
+    ]
     assert rest.sentence == "and 37 more changes of shards"
     assert rest.fact.kind == native_pb2.FACT_BEHIND
     assert list(rest.fact.shards) == list(range(3, 40))

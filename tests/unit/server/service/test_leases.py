@@ -55,8 +55,8 @@ def register(
     rig: Rig, name: str, *ids: str, ttl_ms: int = TTL, key: ServiceKey = ORDERS, port: int = 8080
 ) -> None:
     request = registration(lease_of(name, ttl_ms), *ids, key=key)
-    for each in request.registrations:
-        each.instance.port = port
+    for entry in request.registrations:
+        entry.instance.port = port
     answer = propose(rig, request)
     rig.commit()
     assert [outcome.error for _, outcome in answer.outcomes] == [None] * len(ids)

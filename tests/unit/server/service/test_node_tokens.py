@@ -95,7 +95,7 @@ def test_removing_a_key_revokes_its_connections() -> None:
     _, old, _ = of_node(1, b"a")
     _, new, _ = of_node(3, b"a", b"b")
     principals = [
-        access.authenticate(each.answer(MINE, NONCE, 2), MINE, NONCE) for each in (old, new)
+        access.authenticate(tokens.answer(MINE, NONCE, 2), MINE, NONCE) for tokens in (old, new)
     ]
     held.keys = (b"b",)
     access.expire_tokens()

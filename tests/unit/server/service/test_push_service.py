@@ -257,7 +257,7 @@ def test_the_snapshots_of_services_that_are_gone_are_evicted() -> None:
         if topic is not topics[0]:
             topic.documents.clear()
     assert cache.get(topics[0], 1)
-    assert sum(bool(cache.get(each, 1)) for each in topics) < 5
+    assert sum(bool(cache.get(candidate, 1)) for candidate in topics) < 5
 
 
 def test_a_snapshot_is_encoded_once_for_many(rig: Rig, owner: ServerSession) -> None:

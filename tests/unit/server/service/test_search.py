@@ -42,7 +42,10 @@ def found(rig: Rig, text: str, reach: Reach | None = None) -> list[tuple[str, st
     request = native_pb2.FindInstancesRequest(text=text)
     response = find(rig.registry, request, reach)
     assert not response.HasField("looked_at")
-    return [(each.service.service, each.instance.id) for each in response.instances]
+    return [
+        (found_instance.service.service, found_instance.instance.id)
+        for found_instance in response.instances
+    ]
 
 
 @pytest.mark.parametrize(
@@ -92,7 +95,7 @@ def test_a_page_is_bounded_and_the_next_goes_on(
     request, names = native_pb2.FindInstancesRequest(text="10.0.0.5"), []
     while True:
         page = find(filled.registry, request, None)
-        names.append([each.instance.id for each in page.instances])
+        names.append([found_instance.instance.id for found_instance in page.instances])
         if not page.HasField("looked_at"):
             break
         request.after.CopyFrom(page.looked_at)

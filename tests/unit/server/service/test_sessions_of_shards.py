@@ -30,7 +30,7 @@ def claimed(rig: Rig, session: ServerSession, *ids: str) -> list[str]:
     request = native_pb2.ClaimRequest()
     request.claimed.add(service=key_to_wire(ORDERS), instance_ids=ids)
     response = rig.registry.claim(session, request)
-    return [each for item in response.missing for each in item.instance_ids]
+    return [instance_id for item in response.missing for instance_id in item.instance_ids]
 
 
 def run(rig: Rig, until_ms: float) -> None:

@@ -156,7 +156,7 @@ def test_a_shard_that_leaves_leaves_no_memory_behind(rig: Rig, owner: ServerSess
     """A dropped shard's services are freed by reference counting, without the cycle collector."""
 
     def services() -> int:
-        return sum(type(each) is Service for each in gc.get_objects())
+        return sum(type(value) is Service for value in gc.get_objects())
 
     register(rig, owner, "a", "b")
     gc.collect()
@@ -196,13 +196,13 @@ def test_nothing_is_pushed_before_the_shard_resumes(rig: Rig, owner: ServerSessi
     rig.places.set(SHARD, "primary")
     register(rig, owner, "b", "c")
     rig.tell()
-    for each in (follower, never_told):
-        each.catch_up()
-        assert told(each) == []
+    for subscriber in (follower, never_told):
+        subscriber.catch_up()
+        assert told(subscriber) == []
     rig.registry.resume_shard(SHARD)
-    for each in (follower, never_told):
-        each.catch_up()
-        assert each.agrees(ORDERS)
+    for subscriber in (follower, never_told):
+        subscriber.catch_up()
+        assert subscriber.agrees(ORDERS)
 
 
 def test_a_replaced_state_updates_subscribers(rig: Rig, owner: ServerSession) -> None:
@@ -230,8 +230,8 @@ def test_pending_pushes_survive_a_replaced_state(
     """A change that is queued or partly pushed still arrives after the state is replaced."""
     register(rig, owner, "a", "z")
     followers = [followed(rig) for _ in range(3)]
-    for each in followers:
-        each.may_repeat = True
+    for follower in followers:
+        follower.may_repeat = True
     register(rig, owner, "b")
     telling = rig.push.next_change()
     assert telling is not None
@@ -243,9 +243,9 @@ def test_pending_pushes_survive_a_replaced_state(
     for subscriber in audience[1:]:
         rig.push.deliver(subscriber, change, frames)
     rig.tell()
-    for each in followers:
-        each.catch_up()
-        assert each.agrees(ORDERS), each.story
+    for follower in followers:
+        follower.catch_up()
+        assert follower.agrees(ORDERS), follower.story
 
 
 def test_an_unqueued_change_survives_a_replaced_state(rig: Rig, owner: ServerSession) -> None:
@@ -296,9 +296,9 @@ def test_a_shard_diverges_during_a_push(rig: Rig, owner: ServerSession) -> None:
     for _ in range(3):
         begin_epoch(rig, SHARD)
     register(rig, owner, "c")
-    for each in followers:
-        each.catch_up()
-        assert each.agrees(ORDERS), each.story
+    for follower in followers:
+        follower.catch_up()
+        assert follower.agrees(ORDERS), follower.story
 
 
 def test_a_list_that_was_encoded_before_an_epoch_began(rig: Rig, owner: ServerSession) -> None:
@@ -387,7 +387,7 @@ def test_a_list_of_some_shards(rig: Rig, owner: ServerSession) -> None:
         mask = mask_to_wire(mask_of(shards)) if shards else b""
         request = native_pb2.ListServicesRequest(namespace="prod", shards=mask)
         page = rig.registry.list_services(request, None)
-        assert [each.service.service for each in page.services] == names
+        assert [service.service.service for service in page.services] == names
 
 
 # --- subscriptions ------------------------------------------------------------------------

@@ -55,7 +55,7 @@ def pages(rig: Rig, reach: Reach | None, **fields: Any) -> list[tuple[list[str],
     request = native_pb2.ListServicesRequest(namespace="prod", **fields)
     while True:
         page = rig.registry.list_services(request, reach)
-        names = [each.service.service for each in page.services]
+        names = [service.service.service for service in page.services]
         found.append((names, page.next_page_token))
         if not page.next_page_token:
             return found
@@ -70,7 +70,7 @@ def betrays(message: Message) -> bool:
 def test_pages_are_those_of_a_registry_without_the_others(size: int, rig: Rig) -> None:
     """Filtered pages and tokens equal those of a registry without the hidden services."""
     only = Rig()
-    sessions = [each.hello("owner", Wire("0"))[0] for each in (rig, only)]
+    sessions = [target.hello("owner", Wire("0"))[0] for target in (rig, only)]
     names = [f"pay-{number}" for number in range(7)]
     register(only, sessions[1], *names)
     register(rig, sessions[0], "hidden", *names[:5], "pax-hidden", "payhidden", "z-hidden")
@@ -79,8 +79,8 @@ def test_pages_are_those_of_a_registry_without_the_others(size: int, rig: Rig) -
     for fields in ({}, {"prefix": "pay-"}, {"group": "default", "prefix": "pa"}, {"group": "g"}):
         expected = pages(only, None, page_size=size, **fields)
         assert pages(rig, PAY, page_size=size, **fields) == expected
-    for each, session in zip((rig, only), sessions, strict=True):
-        deregister(each, session, names[3])
+    for target, session in zip((rig, only), sessions, strict=True):
+        deregister(target, session, names[3])
     deregister(rig, sessions[0], "hidden")
     assert pages(rig, PAY, page_size=size) == pages(only, None, page_size=size)
 
@@ -124,7 +124,7 @@ def test_namespaces_are_those_with_something_to_read(rig: Rig, owner: ServerSess
     first = page_of_namespaces(directory, request, reach)
     request.after = "b"
     second = page_of_namespaces(directory, request, reach)
-    assert [(list(each.namespaces), each.more) for each in (first, second)] == [
+    assert [(list(response.namespaces), response.more) for response in (first, second)] == [
         (["b"], True),
         (["d"], False),
     ]
@@ -139,8 +139,8 @@ def test_changes_are_those_of_services_that_may_be_read(rig: Rig, owner: ServerS
     for service, later in (("pay-1", "pay-2"), ("pay-2", "pay-3")):
         request = native_pb2.ChangesRequest(pattern=pattern, known=known)
         found = changes_of(rig.registry, request, PAY)
-        told = [native_pb2.Delta.FromString(each) for each in found.services]
-        assert [each.service.service for each in told] == [service]
+        told = [native_pb2.Delta.FromString(encoded) for encoded in found.services]
+        assert [delta.service.service for delta in told] == [service]
         known = list(found.told)
         register(rig, owner, later, f"hidden-{later}")
 
@@ -152,11 +152,11 @@ def test_events_are_those_of_services_that_may_be_read(rig: Rig, owner: ServerSe
     register(rig, owner, "hidden-1", "pay-1", *(f"hidden-{n}" for n in range(2, 9)), "pay-2")
     newest = native_pb2.EventsRequest(newest=True, limit=2, cluster=True)
     page = reads.read(newest, PAY)
-    assert [each.service.service for each in page.events] == ["pay-1", "pay-2"]
+    assert [event.service.service for event in page.events] == ["pay-1", "pay-2"]
     assert not betrays(page)
     request = native_pb2.EventsRequest(life=b"life", after=1, cluster=True, limit=10)
     page = reads.read(request, PAY)
-    assert [each.service.service for each in page.events] == ["pay-1", "pay-2"]
+    assert [event.service.service for event in page.events] == ["pay-1", "pay-2"]
     reads.advance(request, page)
     assert not reads.has_more(request)
     register(rig, owner, "hidden-9")
@@ -171,15 +171,15 @@ def test_a_pattern_subscriber_gets_only_readable_services(rig: Rig, owner: Serve
     reader, other = Follower(rig), Follower(rig)
     reader.subscribe(within(ALL, PAY))
     other.subscribe(ALL)
-    for each in (reader, other):
-        each.catch_up()
+    for follower in (reader, other):
+        follower.catch_up()
     register(rig, owner, "pay-2", "hidden-2")
     deregister(rig, owner, "pay-1")
     deregister(rig, owner, "hidden-1")
     rig.tell()
     assert sorted(reader.lists) == [key_of("pay-1"), key_of("pay-2")]
     assert len(other.lists) == 4
-    assert all(each.agrees(key) for each in (reader, other) for key in each.lists)
+    assert all(follower.agrees(key) for follower in (reader, other) for key in follower.lists)
     rig.push.forget(reader, [within(ALL, PAY)])
     rig.push.forget(other, [ALL])
     assert rig.push.subscriptions.count == 0

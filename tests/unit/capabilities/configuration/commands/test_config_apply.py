@@ -21,8 +21,8 @@ def version(text: str) -> ConfigVersion:
 
 def checked_files(folder: Path) -> dict[str, str]:
     files = read_files(folder)
-    for each in validations(files, {}):
-        validate(each)
+    for validation in validations(files, {}):
+        validate(validation)
     return files
 
 
@@ -58,7 +58,7 @@ def test_a_schema_is_changed_before_its_items() -> None:
     """A schema is published before its items, and need not match those about to change."""
     files = {"a": "1", "a.schema.json": "{}", "b": "2", "b.schema.json": "{}"}
     wanted = changes(wanted_of(files), {"a": version("0"), "b": version("2")})
-    assert [(each.name, each.force) for each in wanted] == [
+    assert [(change.name, change.force) for change in wanted] == [
         ("a.schema.json", True),
         ("b.schema.json", False),
         ("a", False),
@@ -69,7 +69,7 @@ def test_only_what_differs_is_changed() -> None:
     """Only differing items are published, and items without a file are deleted only on request."""
     files = {"new": "1", "same": "2", "other": "3"}
     present = {"same": version("2"), "other": version("x"), "gone": version("y")}
-    assert [(each.verb, each.name) for each in changes(wanted_of(files), present)] == [
+    assert [(change.verb, change.name) for change in changes(wanted_of(files), present)] == [
         ("add", "new"),
         ("change", "other"),
     ]

@@ -57,7 +57,7 @@ def test_a_dump_is_imported_by_namespace(
         assert (item.type, item.description, item.labels) == ("yaml", "订单", {"team": "a"})
         assert await configuration.groups() == ["default"]
         said = capsys.readouterr().err
-        assert all(each in said for each in ("left out dev:", "stores it encrypted", "on trial"))
+        assert all(text in said for text in ("left out dev:", "stores it encrypted", "on trial"))
         assert await command("import", file, "--tenant", "dev") == 0
         assert "only with -n dev" in capsys.readouterr().err
 

@@ -36,9 +36,13 @@ def test_a_search_names_what_it_left_out(capsys: pytest.CaptureFixture[str]) -> 
         assert "Not searched (not UTF-8): shop/old\n" in printed.err
         await command("list", "--search", "主机", "--all-groups", "--json")
         report = json.loads(capsys.readouterr().out)
-        assert [(each["group"], each["name"]) for each in report["items"]] == [("shop", "web")]
+        assert [(item["group"], item["name"]) for item in report["items"]] == [("shop", "web")]
         assert report["searched"] == 2
-        assert [each["reason"] for each in report["left_out"]] == ["secret", "binary", "trial"]
+        assert [omission["reason"] for omission in report["left_out"]] == [
+            "secret",
+            "binary",
+            "trial",
+        ]
         await command("list", "--all-groups")
         rows = [line.split()[:2] for line in capsys.readouterr().out.splitlines()[-4:]]
         assert rows == [["default", "a"], ["default", "db"], ["shop", "old"], ["shop", "web"]]
@@ -53,6 +57,6 @@ def test_http_and_the_console_name_what_a_search_left_out() -> None:
     site.publish("主机".encode("gbk"), ServiceKey("prod", "default", "old"))
     site.publish("主机", ServiceKey("prod", "default", "web"))
     page = site.ask("/api/v1/namespaces/prod/config/default?search=主机").json()
-    assert [each["name"] for each in page["items"]] == ["web"]
+    assert [item["name"] for item in page["items"]] == ["web"]
     assert page["left_out"] == [{"name": "old", "reason": "binary"}]
     assert "prod/old" in site.ask("/config?ns=prod&text=主机").text.partition("on trial (1):")[2]

@@ -38,7 +38,7 @@ def test_a_whole_namespace_is_exported_and_copied(
         await command("export", file, "--all-groups", "--json")
         said = json.loads(capsys.readouterr().out)
         assert (said["items"], said["groups"]) == (2, ["default", "shop"])
-        assert [each["name"] for each in said["left_out"]] == ["shop/db.txt"]
+        assert [omission["name"] for omission in said["left_out"]] == ["shop/db.txt"]
         await command("copy", "--all-groups", "--to-namespace", "test")
         assert capsys.readouterr() == ("add a.txt\nadd shop/b.txt\nadd shop/db.txt\n", "3 added.\n")
         await configuration.publish("db.txt", "hush 2", group="shop", secret=True)
@@ -65,7 +65,7 @@ def test_an_item_keeps_what_the_source_does_not_state(tmp_path: Path) -> None:
         await configuration.publish("orders", "a: 3", type="yaml")
         await command("copy", "orders", "--to-group", "G")
         history = await configuration.history("orders", group="G")
-        found = [(each.type, each.description, each.labels) for each in history]
+        found = [(version.type, version.description, version.labels) for version in history]
         assert found == [("yaml", "d", {"team": "x"})] * 3
 
     with_commands(body)
@@ -83,7 +83,7 @@ def test_an_import_marks_secrets_and_quotes_none(
             await command("import", file, "--secret", "bd.*")
         for dry in (["--dry-run"], []):
             await command("import", file, "--secret", "db.*", "--secret", "cipher-*", *dry)
-        found = {each.name: each.version.secret for each in await configuration.items(group="G")}
+        found = {item.name: item.version.secret for item in await configuration.items(group="G")}
         assert found == {"b.txt": False, "cipher-x": True, "db.yaml": True}
         for name, words in (("G/db.yaml", []), ("G/new.yaml", ["--secret", "*"])):
             with pytest.raises(InvalidArgumentError, match="Details are hidden") as caught:

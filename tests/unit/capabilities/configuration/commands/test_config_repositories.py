@@ -45,7 +45,7 @@ def test_every_file_is_imported_or_named(
 
     async def body(command: Command, items: Configuration) -> None:
         assert not await command("import", tmp_path, "--search-paths", "teams/*,apps/{application}")
-        assert {each.name for each in await items.items()} == {
+        assert {item.name for item in await items.items()} == {
             *("application.yml", "application-eu.yml", "importer.yml", "k8s.yml", "stock.yaml"),
             *("latin.properties", "utf8.properties", "orders.yml", "orders-prod.yml"),
         }

@@ -195,7 +195,7 @@ def test_apply_marks_items_secret(tmp_path: Path, capsys: pytest.CaptureFixture[
         assert await store.items() == []
         await command("apply", tmp_path)
         await command("apply", tmp_path, "--secret", "db*")
-        assert [each.name for each in await store.items() if each.version.secret] == ["db.yaml"]
+        assert [item.name for item in await store.items() if item.version.secret] == ["db.yaml"]
         (tmp_path / "db.yaml").write_text(f"password: {SECRET}-2\n")
         await command("apply", tmp_path, "--dry-run")
         await command("apply", tmp_path, "--as-release", "r")

@@ -80,7 +80,7 @@ def test_items_are_copied_with_their_metadata(capsys: pytest.CaptureFixture[str]
                 with pytest.raises(InvalidArgumentError, match="pass --"):
                     await call(copy, target, names=names, **said)
             await call(copy, target, names=("b.yaml",), **COPY | {"to_group": "other"})
-            assert [each.name for each in await registry.configuration.items(group="other")] == [
+            assert [item.name for item in await registry.configuration.items(group="other")] == [
                 "b.yaml"
             ]
         there = Target(target.server, "prod", None, 5.0, json=False, debug=False)
@@ -145,7 +145,7 @@ def test_a_group_round_trips_through_a_zip_file(
             )
 
     run(body)
-    assert [each.name for each in tmp_path.iterdir()] == ["all.zip"]
+    assert [path.name for path in tmp_path.iterdir()] == ["all.zip"]
     out = capsys.readouterr().out
     assert out.startswith(
         f"wrote 2 items to {file}\nNothing to change: 2 items already up to date.\n"
@@ -201,16 +201,16 @@ def test_an_import_keeps_app_name_beside_other_labels(tmp_path: Path) -> None:
     """It becomes a label of a new item and of an existing one."""
     file = tmp_path / "nacos.zip"
     with zipfile.ZipFile(file, "w") as archive:
-        about = "".join(f"- {{dataId: {each}, group: default, appName: shop}}\n" for each in "ab")
+        about = "".join(f"- {{dataId: {name}, group: default, appName: shop}}\n" for name in "ab")
         archive.writestr(".metadata.yml", f"metadata:\n{about}")
-        for each in "ab":
-            archive.writestr(f"default/{each}", each)
+        for name in "ab":
+            archive.writestr(f"default/{name}", name)
 
     async def body(target: Target) -> None:
         async with connected(target) as registry:
             await registry.configuration.publish("a", "a", labels={"team": "x"})
             await call(import_items, target, file=file, **IMPORT)
-            labels = [(await registry.configuration.get(each)).labels for each in "ab"]
+            labels = [(await registry.configuration.get(name)).labels for name in "ab"]
             assert labels == [{"team": "x", "appName": "shop"}, {"appName": "shop"}]
 
     run(body)

@@ -42,7 +42,7 @@ def unpacked(archive: Archive) -> list[Unpacked]:
 
 
 def contents(archive: Archive) -> dict[str, bytes]:
-    return {f"{each.group}/{each.name}": each.content for each in unpacked(archive)}
+    return {f"{item.group}/{item.name}": item.content for item in unpacked(archive)}
 
 
 def left_out(archive: Archive) -> dict[str, str]:
@@ -67,8 +67,8 @@ def test_export_and_import_round_trip() -> None:
         "a\\b+c+d.metadata": version(b"x", "text"),
     }
     with write_archive(file) as add:
-        for name, each in items.items():
-            add("de/fault", name, each)
+        for name, config_version in items.items():
+            add("de/fault", name, config_version)
     found = unpacked(opened(file))
     for item in found:
         wanted = items[item.name]
@@ -81,8 +81,10 @@ def test_a_name_that_is_no_path_is_not_exported() -> None:
     """A name that would lead out of the archive, or repeat a path, is noted and left out."""
     choice = ExportChoice()
     places = [("g", "../../etc/passwd"), ("g", "folder/"), ("g", "a/b"), ("g/a", "b")]
-    assert [each for each in places if choice.accept(*each, secret=False, trial=0)] == [places[2]]
-    assert [each.kind for each in choice.left_out] == ["name"] * 3
+    assert [place for place in places if choice.accept(*place, secret=False, trial=0)] == [
+        places[2]
+    ]
+    assert [note.kind for note in choice.left_out] == ["name"] * 3
 
 
 def test_files_of_nacos() -> None:
@@ -106,14 +108,14 @@ metadata:
     assert (page.group, page.type, page.description, page.labels) == ("SHOP", "text", None, None)
     assert contents(archive)["DEFAULT_GROUP/orders"] == b"a: 1\r\n"
     old = opened(zipped({**files, ".meta.yml": "DEFAULT_GROUP.orders.app=shop"}))
-    assert [each.type for each in unpacked(old)] == [None, None]
+    assert [item.type for item in unpacked(old)] == [None, None]
 
 
 def test_a_hand_made_archive() -> None:
     """Top-level files have no group, and files added by the operating system are skipped."""
     names = ("a.yaml", "shop/b/c.toml", ".DS_Store", "__MACOSX/shop/._b", "shop/.schema.json")
     files = zipped(dict.fromkeys(names, "{}"))
-    assert [(each.group, each.name) for each in unpacked(opened(files))] == [
+    assert [(item.group, item.name) for item in unpacked(opened(files))] == [
         ("", "a.yaml"),
         ("shop", "b/c.toml"),
         ("shop", ".schema.json"),
@@ -162,7 +164,7 @@ def test_files_zipped_by_hand_are_converted() -> None:
         "G/c.png": b"\x89PNG\r\n\x1a\n\0",
     }
     archive = opened(zipped(files))
-    assert [(each.content, each.form) for each in unpacked(archive)] == [
+    assert [(item.content, item.form) for item in unpacked(archive)] == [
         ("名: 值\n".encode(), "GBK, CRLF"),
         (b"b\n", "UTF-16 with BOM, CRLF"),
         (files["G/c.png"], ""),

@@ -160,13 +160,13 @@ def test_a_service_gets_the_rules_of_its_only_group_and_of_the_default_one(
         await registry.register("orders", group="shop", host="127.0.0.1", port=1)
         assert await sentinel.changed() == [{"qps": 2, "ssgRule": ANY}, {"qps": 1, "ssgRule": ANY}]
         flows = (await Listener(served, "orders-gw-flow", "SENTINEL_GROUP").get()).json()
-        assert len({each["resource"] for each in flows}) == 2
+        assert len({flow["resource"] for flow in flows}) == 2
 
         await registry.register("orders", group="other", host="127.0.0.1", port=2)
         assert await sentinel.changed() == [{"qps": 1, "ssgRule": ANY}]
         [status] = await RuleSurvey(RuleStore(registry, "shop"), 0).of_service("orders")
         assert "also registers in other" in str(status.shortfalls[0])
-        notices = {each.subject: each.detail async for each in withheld(registry, 0)}
+        notices = {finding.subject: finding.detail async for finding in withheld(registry, 0)}
         assert notices["orders in default/shop"] == "orders.limit#1"
         assert "no longer get the rules of default/orders" in caplog.text
 
@@ -200,7 +200,7 @@ def test_a_dubbo_registration_of_the_same_process_is_no_namesake(
         )
         if is_same:
             [status] = await RuleSurvey(RuleStore(registry, "shop"), 0).of_service("orders")
-            assert "several-groups" not in {each.cause for each in status.shortfalls}
+            assert "several-groups" not in {shortfall.cause for shortfall in status.shortfalls}
 
     with_nacos(tmp_path, body)
 

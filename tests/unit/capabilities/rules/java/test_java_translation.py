@@ -99,7 +99,7 @@ def test_a_rule_that_would_mean_something_else_is_left_out(
     assert (found.rule.position, reason in str(found)) == (len(whole.rules), True), str(found)
     without = RuleDocument(kind=whole.kind, service="orders", rules=whole.rules[:-1])
     for item in (
-        *(f"orders-{each}-rules" for each in ("flow", "degrade", "param-flow", "system")),
+        *(f"orders-{rule_kind}-rules" for rule_kind in ("flow", "degrade", "param-flow", "system")),
         *("a.B::.condition-router", "a.B::.configurators"),
     ):
         assert shown(item, whole, application="orders") == shown(
@@ -126,7 +126,7 @@ def test_an_application_gets_its_own_limits_and_the_rules_of_its_callees() -> No
         outgoing,
     ]
     assert shown("web-system-rules", *documents) == [{"qps": 900, "ssgRule": "*.limit#1"}]
-    [web], [app] = (shown(f"{each}-degrade-rules", *documents) for each in ("web", "app"))
+    [web], [app] = (shown(f"{name}-degrade-rules", *documents) for name in ("web", "app"))
     assert (web["grade"], web["count"], app["grade"]) == (0, 1000, 1)
     assert shown("cron-degrade-rules", *documents) is None
 
@@ -172,10 +172,10 @@ _ROUTES = st.fixed_dictionaries(
 
 def _holds(condition: str, values: dict[str, str]) -> bool:
     """Evaluate one side of a condition as Dubbo does: an absent value matches nothing."""
-    terms = [] if condition == "true" else [each.split() for each in condition.split(" & ")]
+    terms = [] if condition == "true" else [part.split() for part in condition.split(" & ")]
     return all(
         key in values
-        and any(fnmatchcase(values[key], each) for each in patterns.split(",")) == (operator == "=")
+        and any(fnmatchcase(values[key], part) for part in patterns.split(",")) == (operator == "=")
         for key, operator, patterns in terms
     )
 
@@ -184,25 +184,25 @@ def _holds(condition: str, values: dict[str, str]) -> bool:
 def test_dubbo_chooses_the_same_instances(routes: list[dict[str, Any]]) -> None:
     """A call gets the instances of its first route, or all if that route is left out."""
     parsed = parse_document({"kind": "route", "service": "orders", "rules": routes})
-    missing = {each.rule.position for each in left_out([parsed], 0.0)}
+    missing = {omission.rule.position for omission in left_out([parsed], 0.0)}
     content = shown("a.B::.condition-router", parsed, application="orders") or {"conditions": []}
     for caller, header in product(("a", "ab", "b"), (None, "a", "ab", "b")):
         request = PlainRequest(caller=caller, headers={"x": header} if header else {})
         rules = RuleSet.of([parsed], 0.0).routes
-        first = next((each for each in rules if compile_match(each.match)(request)), None)
+        first = next((rule for rule in rules if compile_match(rule.match)(request)), None)
         wanted = () if first is None or first.position in missing else first.to
         call = {"application": caller} | ({"attachments[x]": header} if header else {})
         chosen = PROVIDERS
-        for when, then in (each.split(" => ") for each in content["conditions"]):
+        for when, then in (condition.split(" => ") for condition in content["conditions"]):
             if _holds(when, call):
-                narrowed = [each for each in chosen if _holds(then, each)]
+                narrowed = [provider for provider in chosen if _holds(then, provider)]
                 chosen = narrowed if narrowed or content["force"] else chosen
         assert chosen == list(filter(compile_labels(wanted), PROVIDERS))
 
 
 def test_a_rule_named_as_a_feign_method_gets_that_resource() -> None:
     """Feign guards no resource named after the service, so its imported breakers were lost."""
-    one, other = (f"GET:http://orders/{each}/{{id}}" for each in ("orders", "carts"))
+    one, other = (f"GET:http://orders/{name}/{{id}}" for name in ("orders", "carts"))
 
     def named(name: str, more: str, caller: str = "web") -> str:
         path = name.removeprefix("GET:http://orders")
@@ -241,5 +241,5 @@ def test_dubbo_gives_a_small_canary_its_share(old: int) -> None:
     """Regression: Dubbo takes one unit from the last weight, so a weight of 1 got no call."""
     split = f"{{split: [{{to: {{v: a}}, weight: {old}}}, {{to: {{v: b}}, weight: 1}}]}}"
     rule = shown("shop.Orders::.condition-router", document("route", split), application="orders")
-    first, last = (int(each["weight"]) for each in rule["conditions"][0]["to"])
+    first, last = (int(destination["weight"]) for destination in rule["conditions"][0]["to"])
     assert (last - 1) / (first + last) == pytest.approx(1 / (old + 1), rel=0.01)

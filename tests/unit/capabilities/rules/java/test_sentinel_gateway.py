@@ -45,7 +45,7 @@ def test_a_callers_limit_applies_to_the_route_of_the_named_gateway() -> None:
     [flow] = shown("edge-gw-flow", *documents)
     assert (flow["resource"], flow["resourceMode"], flow["count"]) == ("orders", 0, 2)
     assert shown("other-gw-flow", *documents) is shown("edge-gw-api-group", *documents) is None
-    assert any("APPLICATION-gw-flow" in each for each in found.notes)
+    assert any("APPLICATION-gw-flow" in note for note in found.notes)
     assert any("GATEWAY-gw-flow, to the route id orders" in e for e in java_notes(documents, 0))
 
 
@@ -122,10 +122,10 @@ def test_an_imported_rule_is_served_as_it_was(fields: dict[str, object], mode: i
     found, documents = imported(group, {"resource": "orders", "resourceMode": mode, **fields})
     [flow] = shown("edge-gw-flow", *documents)
     assert flow.items() >= (fields | {"resourceMode": mode}).items()
-    assert not any("not carried" in each or "left out" in each for each in found.notes)
+    assert not any("not carried" in note or "left out" in note for note in found.notes)
     if mode:
         [served] = shown("edge-gw-api-group", *documents)
-        assert [each["pattern"] for each in served["predicateItems"]] == ["/o", "(?s)/o/.*"]
+        assert [item["pattern"] for item in served["predicateItems"]] == ["/o", "(?s)/o/.*"]
     else:
         assert flow["resource"] == "orders"
 
@@ -134,7 +134,7 @@ def test_a_rule_without_its_api_group_is_left_out() -> None:
     """Without paths, it would limit every request."""
     found, documents = imported({"resource": "orders", "resourceMode": 1, "count": 1})
     assert not documents
-    assert any("pass its file too" in each for each in found.notes)
+    assert any("pass its file too" in note for note in found.notes)
 
 
 def test_the_summary_claims_no_rule_that_a_library_ignores() -> None:

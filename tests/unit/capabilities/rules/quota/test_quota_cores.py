@@ -38,7 +38,7 @@ def admitted(bucket: ShareBucket, calls: int, now_s: float) -> int:
     st.lists(
         st.tuples(
             st.sampled_from("ab"),
-            st.binary(min_size=1, max_size=1).map(lambda each: bytes([each[0] % 5])),
+            st.binary(min_size=1, max_size=1).map(lambda secret: bytes([secret[0] % 5])),
             st.none() | st.integers(0, 3 * WHOLE) | st.integers(0, 2**64),
             st.integers(0, WHOLE) | st.integers(0, 2**32),
             st.floats(0.0, 0.6),
@@ -90,7 +90,7 @@ def test_shares_are_bounded_per_session_and_per_node(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(limits, "QUOTA_HOLDERS_MAX", 3)
     table = ShareTable()
     reports = [("x", b"a"), ("y", b"a"), ("z", b"a"), ("z", b"b"), ("z", b"c")]
-    refused = [table.on_report(*each, 1, 0, 0.0) == NO_GRANT for each in reports]
+    refused = [table.on_report(*report, 1, 0, 0.0) == NO_GRANT for report in reports]
     assert refused == [False, False, True, False, True]
     assert table.on_report("z", b"c", 1, 0, 5.0).share == WHOLE
     assert (table.limits, table.holders) == (1, 1)
@@ -184,8 +184,8 @@ def test_a_call_waits_for_its_share_only_as_long_as_the_rule_allows(share: int) 
     bucket.take(0.0)
     bucket.on_grant(GrantedShare(share, HALF, 2, contended=True), 0.0, 0.0)
     decisions = [bucket.take(0.0) for _ in range(4)]
-    assert [each.admitted for each in decisions] == [True, True, True, False]
-    assert [each.delay_s for each in decisions] == pytest.approx([0.02, 0.03, 0.04, 0.05])
+    assert [decision.admitted for decision in decisions] == [True, True, True, False]
+    assert [decision.delay_s for decision in decisions] == pytest.approx([0.02, 0.03, 0.04, 0.05])
 
 
 def test_alone_a_client_admits_its_part_of_a_counted_limit() -> None:
@@ -197,7 +197,7 @@ def test_alone_a_client_admits_its_part_of_a_counted_limit() -> None:
             estimates.on_answer(b"k", state, step / 80)
     assert estimates.certain_rejection(estimates.of(b"k", 1999 / 80)) is not None
     alone = [estimates.take_alone(estimates.of(b"k", 25 + step / 20)) for step in range(400)]
-    assert 95 <= sum(each.admitted for each in alone) <= 102
+    assert 95 <= sum(decision.admitted for decision in alone) <= 102
 
 
 def test_a_client_that_misses_answers_keeps_its_share_reserved() -> None:

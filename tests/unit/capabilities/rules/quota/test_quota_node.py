@@ -67,7 +67,7 @@ def test_a_client_that_asks_is_never_parked(
         async with limiter(served.registry, rate=Rate(3, 86_400.0)) as found:
             assert await passes(found)
         monkeypatch.setattr(server.parking, "maybe_park", parked.append)
-        (asking,) = (each for each in server._connections if not each.may_park)
+        (asking,) = (connection for connection in server._connections if not connection.may_park)
         for _ in range(limits.PARKED_AFTER_READS_MAX):
             server.count_idle_read(asking)
         assert asking not in parked
@@ -84,14 +84,17 @@ def test_clients_share_the_counter_of_each_key(tmp_path: Path) -> None:
             limiter(served.registry, **fields) as one,
             limiter(served.registry, **fields) as other,
         ):
-            outcomes = [await passes(each, "ann") for each in (one, other, one, other, one)]
+            outcomes = [
+                await passes(shared_limiter, "ann")
+                for shared_limiter in (one, other, one, other, one)
+            ]
             assert outcomes == [True, True, True, False, False]
             assert await passes(other, "bob\ud800" * 10_000)
             quota = served.node.server.services["rules"]
             samples = {
-                (each.name, *each.labels.values()): each.value
+                (sample.name, *sample.labels.values()): sample.value
                 for family in families(quota)
-                for each in family.samples
+                for sample in family.samples
             }
             assert samples["ssgovern_quota_counters",] == 2
             assert samples["ssgovern_quota_answers_total", "admitted"] == 4

@@ -372,7 +372,7 @@ def test_only_a_repeated_mail_has_the_same_id() -> None:
         MessageDraft(receiver, [EVENT, second], NOW_MS),
         MessageDraft(other, [EVENT], NOW_MS),
     ]
-    ids = [email.message_from_bytes(messages.mail_for(each))["message-id"] for each in drafts]
+    ids = [email.message_from_bytes(messages.mail_for(draft))["message-id"] for draft in drafts]
     assert ids[0] == ids[1]
     assert len(set(ids)) == 3
 
@@ -384,7 +384,7 @@ def test_slack_gets_plain_text_and_is_asked_again_when_busy(tmp_path: Path) -> N
         keys = {"type": "slack", "url": f"http://{hook.address}/services/T0/B0/x"}
         event = EVENT.model_copy(update={"hint": "<!channel> R&D"})
         results = [send(tmp_path, keys, [event]) for _ in range(3)]
-    assert [each.outcome for each in results] == ["sent", "retry", "failed"]
+    assert [result.outcome for result in results] == ["sent", "retry", "failed"]
     document = hook.posts[0].document
     assert document["mrkdwn"] is False
     assert document["text"].endswith("\N{FULLWIDTH LESS-THAN SIGN}!channel&gt; R&amp;D")
@@ -422,12 +422,14 @@ def test_a_heartbeat_is_no_receiver_of_alarms() -> None:
 def test_a_namespace_is_shown_by_its_name() -> None:
     """Titles have the name once; the fields that programs read keep the id."""
     notices = [
-        QueuedNotice(id="1", kind="publishes", namespace="prod", time_ms=NOW_MS, title=(each, each))
-        for each in ("prod: a.yaml changed", "orders is rolled out")
+        QueuedNotice(
+            id="1", kind="publishes", namespace="prod", time_ms=NOW_MS, title=(title, title)
+        )
+        for title in ("prod: a.yaml changed", "orders is rolled out")
     ]
     names = NamespaceNames([NamedNamespace("prod", "线上")])
     draft = draft_of("webhook", [EVENT, *notices])._replace(names=names)
-    assert [draft.title(each) for each in draft.entries] == [
+    assert [draft.title(entry) for entry in draft.entries] == [
         "FIRING warning: busy, 线上/订单",
         "线上: a.yaml changed",
         "线上: orders is rolled out",

@@ -29,7 +29,7 @@ def test_a_posted_notice_is_listed_once_while_it_is_recent() -> None:
         wanted = bodies.NoticesAsk(kinds=["rollouts"], since_ms=now_ms)
         return await gathering.notices(node[0], node[1], wanted)
 
-    assert [each.id for each in asyncio.run(listed())] == ["a", "b"]
+    assert [notice.id for notice in asyncio.run(listed())] == ["a", "b"]
 
 
 @pytest.mark.parametrize(

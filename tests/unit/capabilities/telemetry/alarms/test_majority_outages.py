@@ -28,5 +28,5 @@ def test_an_outage_is_what_a_majority_has_in_common(
         )
         for node, (lost, found) in enumerate(periods_s, 1)
     }
-    problems = [each.problem for each in check_outage(facts, (1, 2, 3), 900_000)]
-    assert [each.partition(" for ")[2].partition(",")[0] for each in problems] == lasted
+    problems = [finding.problem for finding in check_outage(facts, (1, 2, 3), 900_000)]
+    assert [problem.partition(" for ")[2].partition(",")[0] for problem in problems] == lasted

@@ -37,7 +37,7 @@ class Rounds:
             self.now_ms += 10_000
             self.watch.on_checked({"s": findings}, lambda _: not is_checked, self.now_ms, 1)
             due = self.watch.due("ops", 1)
-            titles += [each.title[0] for each in due]
+            titles += [notice.title[0] for notice in due]
             if accepts:
                 self.watch.on_sent("ops", due)
         return titles
@@ -73,7 +73,7 @@ def test_a_fault_that_remains_on_some_nodes_is_not_resolved() -> None:
     rounds.run(4, found("certificate-expiry", "degraded", [1, 2], left="9 d"))
     sent = rounds.run(9, found("certificate-expiry", "degraded", [2], left="9 d"))
     assert sent == ["DEGRADED: the certificate of node 2 expires in 9 d"]
-    assert {each.split(":")[0] for each in rounds.run(9)} == {"RESOLVED"}
+    assert {line.split(":")[0] for line in rounds.run(9)} == {"RESOLVED"}
 
 
 def test_a_token_that_expires_and_is_refused_is_not_resolved() -> None:
@@ -84,8 +84,8 @@ def test_a_token_that_expires_and_is_refused_is_not_resolved() -> None:
     )
     rounds = Rounds()
     rounds.run(4, soon)
-    assert [each.split(":")[0] for each in rounds.run(9, refused)] == ["WARNING"]
-    assert [each.split(":")[0] for each in rounds.run(9)] == ["RESOLVED", "RESOLVED"]
+    assert [line.split(":")[0] for line in rounds.run(9, refused)] == ["WARNING"]
+    assert [line.split(":")[0] for line in rounds.run(9)] == ["RESOLVED", "RESOLVED"]
 
 
 def test_a_notice_is_due_until_its_receiver_accepts_it() -> None:
@@ -102,7 +102,7 @@ def test_the_next_controller_sends_the_end_but_not_the_beginning() -> None:
     assert "secret" not in first.watch.told.model_dump_json()
     second.watch.restore(decode(ToldFindings, encode(first.watch.told)))
     assert second.run(9, DISK) == []
-    assert [each.split(":")[0] for each in second.run(9)] == ["RESOLVED"]
+    assert [line.split(":")[0] for line in second.run(9)] == ["RESOLVED"]
 
 
 def test_a_dead_node_is_one_message_that_names_it() -> None:
@@ -110,7 +110,7 @@ def test_a_dead_node_is_one_message_that_names_it() -> None:
     away = replace(found("node-away", "degraded", [3], name="n3", lost=""), problem="1 node away")
     below = found("copies-missing", "degraded", shards="9 shards are", n=9, copies=3)
     closed = found("unreachable.away", "warning", [3], "connection refused")
-    faults = [each for each in for_people([away, below, closed]) if each.level != "advice"]
+    faults = [finding for finding in for_people([away, below, closed]) if finding.level != "advice"]
     assert [(e.problem, e.detail) for e in faults] == [("node 3 is away", "connection refused")]
     with_cause = replace(closed, cause="secret")
     assert with_cause in for_people([away, with_cause])
@@ -135,7 +135,7 @@ def test_doctor_names_a_candidate_that_would_stay_silent(
         report.facts.notices.receivers.extend(names)
     reports[0].facts.notices.problems.extend(problem)
     visit = DoctorVisit([], Mock(candidates=(1, 2, 3), nodes=reports), facts_of(reports), 0)
-    assert [each.level for each in check_notices(visit)] == levels
+    assert [finding.level for finding in check_notices(visit)] == levels
 
 
 @pytest.mark.parametrize(
@@ -182,5 +182,5 @@ def test_late_alarms_are_a_finding(is_late: bool, monkeypatch: pytest.MonkeyPatc
     survey = surveying.ClusterSurvey(AsyncMock())
     for other in ("_nodes", "_collectors", "_storage", "_gateways", "_rules", "_bridges"):
         monkeypatch.setattr(survey, other, AsyncMock(return_value=[]))
-    problems = [each.problem for each in asyncio.run(survey.check())["alarms"]]
+    problems = [finding.problem for finding in asyncio.run(survey.check())["alarms"]]
     assert problems == ["the collector node-1 evaluates the alarms over a minute late"] * is_late

@@ -72,8 +72,8 @@ Node.js v20.1.0""",
 def split(raw: bytes, size_bytes: int = 1 << 16) -> list[str]:
     splitter = EntrySplitter()
     chunks = [raw[at : at + size_bytes] for at in range(0, len(raw), size_bytes)]
-    entries = [each for chunk in chunks for each in splitter.receive(chunk, NOW_S)]
-    return [each.text for each in entries + splitter.on_end(NOW_S)]
+    entries = [entry for chunk in chunks for entry in splitter.receive(chunk, NOW_S)]
+    return [entry.text for entry in entries + splitter.on_end(NOW_S)]
 
 
 @pytest.mark.parametrize("kind", TRACES)
@@ -211,7 +211,7 @@ def test_a_file_that_cannot_be_followed_is_named_once(tmp_path: Path) -> None:
     """A mistyped pattern, a folder and a broken link are announced, and stop nothing."""
     (tmp_path / "loop.log").symlink_to("loop.log")
     said: list[str] = []
-    files = LogFiles([str(tmp_path / each) for each in ("typo", "", "*.log")], said.append)
+    files = LogFiles([str(tmp_path / name) for name in ("typo", "", "*.log")], said.append)
     for now_s in (0, 60, 120):
         files.scan(now_s, is_first=not now_s)
-    assert [each.split()[0] for each in said] == [str(tmp_path), "cannot", "no"]
+    assert [line.split()[0] for line in said] == [str(tmp_path), "cannot", "no"]

@@ -51,11 +51,11 @@ def test_every_refusal_is_logged_is_a_finding_and_postpones_expiry(
         with ExitStack() as stack:
             for _ in range(20):
                 stack.enter_context(socket.create_connection(address)).sendall(sent)
-            await until(lambda: any(each == shortage for _, each in node.overload.recent()))
+            await until(lambda: any(other == shortage for _, other in node.overload.recent()))
             assert node.registry.sessions.hold.is_active
         node.descriptors.most = 0
         health = await node.health.health(is_admin=True, age_s_max=0)
-        (finding,) = (each for each in health.findings if each.check == shortage)
+        (finding,) = (candidate for candidate in health.findings if candidate.check == shortage)
         assert (finding.level, "turned away" in finding.detail) == ("degraded", True)
 
     settings = {f"{protocol}.port": str(nacos_port()), "limits.connections_max": "16"}

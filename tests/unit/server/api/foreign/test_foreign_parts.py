@@ -115,7 +115,7 @@ def test_tickets_and_passwords(tmp_path: Path) -> None:
             there.by_token(ticket, "::1")
         guesses = [here.by_password("a.n", f"guess {n}", "::1") for n in range(6)]
         failures = await asyncio.gather(*guesses, return_exceptions=True)
-        assert [type(each) for each in failures] == [
+        assert [type(failure) for failure in failures] == [
             *[UnauthenticatedError] * 5,
             TooManyAttemptsError,
         ]

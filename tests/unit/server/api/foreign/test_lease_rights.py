@@ -22,7 +22,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 
 THEIRS = ServiceKey("default", "default", "orders")
 _CANDIDATES = (THEIRS._replace(service=f"mine-{number}") for number in count())
-MINE = next(each for each in _CANDIDATES if shard_of(*each) == shard_of(*THEIRS))
+MINE = next(key for key in _CANDIDATES if shard_of(*key) == shard_of(*THEIRS))
 """A service in the same shard, which is all that a renewal has to name."""
 SECRET = hashlib.sha256("\0".join(("nacos", *THEIRS, "h:1", "")).encode()).digest()[:16]
 INSTANCE = {"host": "h", "port": 2}
@@ -62,7 +62,7 @@ def test_only_its_own_team_keeps_a_ports_lease_alive(tmp_path: Path) -> None:
             await outsider.close()
             await owner.close()
         audited = served.node.audit.page(native_pb2.AuditRequest()).entries
-        assert [each.action for each in audited if each.outcome == "permission_denied"] == [
+        assert [entry.action for entry in audited if entry.outcome == "permission_denied"] == [
             "register",
             "renew",
             "renew",

@@ -228,7 +228,7 @@ def test_every_use_of_an_item_needs_its_right(tmp_path: Path) -> None:
             ):
                 with pytest.raises(PermissionDeniedError):
                     await use()
-            assert [each.name for each in await sdk.items()] == ["mine"]
+            assert [item.name for item in await sdk.items()] == ["mine"]
         assert (await served.registry.configuration.get("orders")).version == 1
 
     with_protocols(tmp_path, "", body, GUARDED)
@@ -253,7 +253,7 @@ def test_a_callers_change_is_signed_audited_and_read_back(tmp_path: Path) -> Non
             assert (found.content, found.secret) == (b"new", True)
             assert found.author == caller.principal.name
         entries = served.node.audit.page(native_pb2.AuditRequest()).entries
-        noted = sorted((each.action, each.origin) for each in entries if each.way == "eureka")
+        noted = sorted((entry.action, entry.origin) for entry in entries if entry.way == "eureka")
         assert noted == [("publish", "10.0.0.1"), ("read-secret", "10.0.0.1")]
 
     with_protocols(tmp_path, "", body, KEYS)
@@ -273,7 +273,7 @@ def test_single_items_leave_room_for_groups(tmp_path: Path) -> None:
             with pytest.raises(OverloadedError, match="1 items"):
                 await cache.open(other)
             group = await cache.group("default", "default")
-            assert [each.content for each in group.copy_of(other).messages()] == [b"a"]
+            assert [version.content for version in group.copy_of(other).messages()] == [b"a"]
 
     with_protocols(tmp_path, "", body, {"limits.followed_max": "1"})
 

@@ -182,7 +182,7 @@ def test_what_a_backup_holds_makes_no_ticket(tmp_path: Path) -> None:
             "/nacos/v1/ns/service/list", params={"accessToken": ticket, "pageNo": 1, "pageSize": 1}
         )
         consul = served.http["consul"].get("/v1/catalog/services", params={"token": ticket})
-        return [(await each).status_code for each in (nacos, consul)]
+        return [(await coroutine).status_code for coroutine in (nacos, consul)]
 
     def forged(served: Served, life_ms: int) -> str:
         user = served.node.access.state.users["ann"]
