@@ -136,7 +136,7 @@ public class SsGovernAutoConfiguration {
             target
                 .rules
                 .fallbacks()
-                .filter(each -> !fallbacks.has(each))
+                .filter(fallback -> !fallbacks.has(fallback))
                 .forEach(follower.features::addMissingFallback));
     return fallbacks;
   }

@@ -52,10 +52,10 @@ class ArchitectureTest {
 
   @Test
   void classesUseOnlyTheirOwnAndLowerLayers() {
-    for (JavaClass each : CLASSES) {
-      for (Dependency use : each.getDirectDependenciesFromSelf()) {
+    for (JavaClass javaClass : CLASSES) {
+      for (Dependency use : javaClass.getDirectDependenciesFromSelf()) {
         if (use.getTargetClass().getPackageName().startsWith(ROOT)) {
-          assertTrue(layerOf(use.getTargetClass()) <= layerOf(each), use.getDescription());
+          assertTrue(layerOf(use.getTargetClass()) <= layerOf(javaClass), use.getDescription());
         }
       }
     }
@@ -66,7 +66,7 @@ class ArchitectureTest {
     classes()
         .that()
         .resideInAnyPackage(
-            Stream.of(CORE.split(" ")).map(each -> ROOT + "." + each).toArray(String[]::new))
+            Stream.of(CORE.split(" ")).map(name -> ROOT + "." + name).toArray(String[]::new))
         .should()
         .onlyDependOnClassesThat()
         .resideInAnyPackage(
@@ -101,8 +101,8 @@ class ArchitectureTest {
 
   @Test
   void everyPackageDescribesItself() {
-    for (JavaClass each : CLASSES) {
-      Path folder = Paths.get("src/main/java", each.getPackageName().split("[.]"));
+    for (JavaClass javaClass : CLASSES) {
+      Path folder = Paths.get("src/main/java", javaClass.getPackageName().split("[.]"));
       assertTrue(Files.exists(folder.resolve("package-info.java")), folder.toString());
     }
   }

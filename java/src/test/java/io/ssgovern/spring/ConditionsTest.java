@@ -44,11 +44,11 @@ class ConditionsTest {
   private static ContextConsumer<ConfigurableApplicationContext> has(
       String present, String absent) {
     return context -> {
-      for (String each : StringUtils.tokenizeToStringArray(present + " " + absent, " ")) {
+      for (String name : StringUtils.tokenizeToStringArray(present + " " + absent, " ")) {
         assertEquals(
-            Arrays.asList(present.split(" ")).contains(each),
-            context.containsBean("ssGovern" + each),
-            each);
+            Arrays.asList(present.split(" ")).contains(name),
+            context.containsBean("ssGovern" + name),
+            name);
       }
     };
   }

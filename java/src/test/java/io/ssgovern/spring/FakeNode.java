@@ -56,6 +56,7 @@ public final class FakeNode implements AutoCloseable {
 
   /** The ports of other registries that a drain names. */
   public volatile List<String> unconfirmedPorts = new ArrayList<>();
+
   public volatile long disabledForMs;
 
   /** Members for the next responses to polls at rest, one map for each response. */
@@ -101,7 +102,7 @@ public final class FakeNode implements AutoCloseable {
   }
 
   public List<Poll> polls(String route) {
-    return polls.stream().filter(each -> each.route.equals(route)).collect(Collectors.toList());
+    return polls.stream().filter(poll -> poll.route.equals(route)).collect(Collectors.toList());
   }
 
   /** Returns once this many further polls have arrived. */
@@ -139,8 +140,8 @@ public final class FakeNode implements AutoCloseable {
     String body = StreamUtils.copyToString(exchange.getRequestBody(), StandardCharsets.UTF_8);
     hostHeader = exchange.getRequestHeaders().getFirst("host");
     int status = 200;
-    for (Map.Entry<String, Integer> each : failures.entrySet()) {
-      status = request.startsWith(each.getKey()) ? each.getValue() : status;
+    for (Map.Entry<String, Integer> failure : failures.entrySet()) {
+      status = request.startsWith(failure.getKey()) ? failure.getValue() : status;
     }
     Map<String, Object> answer = Json.object("applied", true, "subscribers", 0);
     if (path.contains("/following/")) {
@@ -149,7 +150,7 @@ public final class FakeNode implements AutoCloseable {
     } else {
       requests.add(request + " " + body);
       List<Object> names = new ArrayList<>();
-      services.keySet().forEach(each -> names.add(Json.object("service", each)));
+      services.keySet().forEach(name -> names.add(Json.object("service", name)));
       answer.put("services", names);
       answer.put("unconfirmed_ports", unconfirmedPorts);
       answer.put("disabled_for_ms", disabledForMs);
@@ -206,7 +207,7 @@ public final class FakeNode implements AutoCloseable {
   /** A tag that a test has scripted starts with {@code scripted}, and stays. */
   private List<Object> changedServices(Json poll) {
     List<Object> changed = new ArrayList<>();
-    for (Json asked : poll.get("services").list(each -> each)) {
+    for (Json asked : poll.get("services").list(json -> json)) {
       List<Object> instances = new ArrayList<>();
       for (int port : services.getOrDefault(asked.text("service"), Collections.emptyList())) {
         instances.add(instance("i" + port, port));
@@ -223,7 +224,7 @@ public final class FakeNode implements AutoCloseable {
 
   private List<Object> changedItems(Json poll) {
     List<Object> changed = new ArrayList<>();
-    for (Json asked : poll.get("items").list(each -> each)) {
+    for (Json asked : poll.get("items").list(json -> json)) {
       List<String> versions = items.getOrDefault(asked.text("name"), Collections.emptyList());
       int version = versions.size();
       if (!asked.text("received").equals("t" + version)) {

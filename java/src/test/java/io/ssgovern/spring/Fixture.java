@@ -62,7 +62,7 @@ public abstract class Fixture {
   }
 
   public List<String> sent(String start) {
-    return requests.stream().filter(each -> each.startsWith(start)).collect(Collectors.toList());
+    return requests.stream().filter(line -> line.startsWith(start)).collect(Collectors.toList());
   }
 
   /** Returns once the condition holds. The test's time-out ends the wait. */

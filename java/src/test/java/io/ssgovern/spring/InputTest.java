@@ -89,9 +89,9 @@ class InputTest {
 
   @Test
   void settingsHaveNoEmptyDefaultWhichBoot270Rejects() {
-    for (Parameter each : SsGovernProperties.class.getConstructors()[0].getParameters()) {
-      DefaultValue given = each.getAnnotation(DefaultValue.class);
-      assertFalse(given != null && given.value().length == 0, each.getName());
+    for (Parameter parameter : SsGovernProperties.class.getConstructors()[0].getParameters()) {
+      DefaultValue given = parameter.getAnnotation(DefaultValue.class);
+      assertFalse(given != null && given.value().length == 0, parameter.getName());
     }
     SsGovernProperties defaults = new Binder().bindOrCreate("ssgovern", SsGovernProperties.class);
     assertEquals(Collections.emptyMap(), defaults.metadata());

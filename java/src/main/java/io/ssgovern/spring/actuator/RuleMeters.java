@@ -46,12 +46,12 @@ final class RuleMeters implements MeterBinder {
         for (Guard guard : service.guards()) {
           Tags tags =
               Tags.of("service", guard.name, "side", guard.place.name().toLowerCase(Locale.ROOT));
-          guard.views().forEach(each -> inForce.put(tags.and("rule", each.id), each));
+          guard.views().forEach(view -> inForce.put(tags.and("rule", view.id), view));
         }
       }
       rules.keySet().stream()
-          .filter(each -> !inForce.containsKey(each))
-          .forEach(each -> meters.remove(each).forEach(registry::remove));
+          .filter(key -> !inForce.containsKey(key))
+          .forEach(key -> meters.remove(key).forEach(registry::remove));
       rules.keySet().retainAll(inForce.keySet());
       inForce.forEach(
           (tags, rule) -> {
@@ -74,7 +74,7 @@ final class RuleMeters implements MeterBinder {
               .counter(calls, tags.and("outcome", "refused"), rule, Guard.RuleView::refused));
       if (rule.isBreaker) {
         added.add(
-            Gauge.builder("ssgovern.breaker.open", rule, each -> each.openCircuits().size())
+            Gauge.builder("ssgovern.breaker.open", rule, view -> view.openCircuits().size())
                 .tags(tags)
                 .register(registry));
       }

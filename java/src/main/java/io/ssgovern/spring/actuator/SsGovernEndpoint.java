@@ -39,8 +39,9 @@ public class SsGovernEndpoint {
         found -> {
           Map<String, Object> called = new TreeMap<>();
           found.subscriptions().stream()
-              .filter(each -> each != found.own)
-              .forEach(each -> called.put(each.service, describe(each, true)));
+              .filter(subscription -> subscription != found.own)
+              .forEach(
+                  subscription -> called.put(subscription.service, describe(subscription, true)));
           state.putAll(Json.object("service", found.caller.name, "connected", !found.isCutOff));
           state.putAll(Json.object("incoming", describe(found.own, false), "outgoing", called));
         });
@@ -53,14 +54,14 @@ public class SsGovernEndpoint {
     Map<String, Object> limits = new TreeMap<>();
     Map<String, Object> breakers = new TreeMap<>();
     for (Guard guard : service.guards()) {
-      for (Guard.RuleView each : guard.views()) {
+      for (Guard.RuleView view : guard.views()) {
         Map<String, Object> counts =
-            Json.object("passed", each.passed(), "refused", each.refused());
-        if (each.isBreaker) {
-          counts.put("open", each.openCircuits());
+            Json.object("passed", view.passed(), "refused", view.refused());
+        if (view.isBreaker) {
+          counts.put("open", view.openCircuits());
         }
-        (each.isBreaker ? breakers : limits)
-            .put(each.id + (guard.place == Guard.Place.BLOCK ? " (@Guarded)" : ""), counts);
+        (view.isBreaker ? breakers : limits)
+            .put(view.id + (guard.place == Guard.Place.BLOCK ? " (@Guarded)" : ""), counts);
       }
     }
     Map<String, Object> described =
@@ -78,7 +79,7 @@ public class SsGovernEndpoint {
         Json.object("id", instance.id, "host", instance.host, "port", instance.port);
     described.putAll(Json.object("healthy", instance.healthy, "weight", instance.weight));
     Stream.of("version", "zone", "lane")
-        .forEach(each -> described.put(each, instance.labels.getOrDefault(each, "")));
+        .forEach(label -> described.put(label, instance.labels.getOrDefault(label, "")));
     return described;
   }
 }

@@ -76,11 +76,13 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
       List<Target.Instance> all = new ArrayList<>(subscription.instances);
       // Spring's supplier also asks this starter, and caches the answer for too long.
       others.stream()
-          .filter(each -> !(each instanceof Endpoint))
-          .forEach(each -> all.add(Endpoint.instanceOf(each)));
+          .filter(other -> !(other instanceof Endpoint))
+          .forEach(other -> all.add(Endpoint.instanceOf(other)));
       all.replaceAll(
-          each ->
-              ejected.contains(Endpoint.address(each.host, each.port)) ? each.unhealthy() : each);
+          instance ->
+              ejected.contains(Endpoint.address(instance.host, instance.port))
+                  ? instance.unhealthy()
+                  : instance);
       target = subscription.with(all, System.currentTimeMillis());
     }
   }
@@ -219,11 +221,11 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
     if (call instanceof RetryableRequestContext && allowed.size() > 1) {
       ServiceInstance failed = ((RetryableRequestContext) call).getPreviousServiceInstance();
       if (failed != null) {
-        allowed = Target.only(allowed, each -> !each.id.equals(failed.getInstanceId()));
+        allowed = Target.only(allowed, instance -> !instance.id.equals(failed.getInstanceId()));
       }
     }
     Target.Instance chosen =
-        Rules.byWeight(allowed, each -> each.weight, Target.RANDOM.getAsDouble());
+        Rules.byWeight(allowed, instance -> instance.weight, Target.RANDOM.getAsDouble());
     return Endpoint.chosen(service, chosen, decision.headers);
   }
 

@@ -56,7 +56,7 @@ public final class Forwarding {
     HttpHeaders result = new HttpHeaders();
     headers.forEach(
         (name, values) ->
-            change.apply(name, new ArrayList<>(values)).forEach(each -> result.add(name, each)));
+            change.apply(name, new ArrayList<>(values)).forEach(value -> result.add(name, value)));
     return result;
   }
 }

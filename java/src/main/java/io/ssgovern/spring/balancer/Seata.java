@@ -20,8 +20,8 @@ final class Seata {
 
   /** Whether this thread is in a transaction, whose header may be added only after the balancer. */
   static boolean isInTransaction() {
-    for (Method each : XID_GETTERS) {
-      if (ReflectionUtils.invokeMethod(each, null) != null) {
+    for (Method getter : XID_GETTERS) {
+      if (ReflectionUtils.invokeMethod(getter, null) != null) {
         return true;
       }
     }

@@ -43,7 +43,7 @@ public final class BreakerGroup {
   /** Applies new settings. The circuits keep their counts and their state. */
   public synchronized void configure(BreakerRule next) {
     rule = next;
-    circuits.values().forEach(each -> each.configure(next));
+    circuits.values().forEach(circuit -> circuit.configure(next));
   }
 
   /** Returns the circuit of a key, which starts closed. */
@@ -59,7 +59,7 @@ public final class BreakerGroup {
     changeOpened(all -> all.keySet().retainAll(available));
     opened.values().stream()
         .skip(openedMax())
-        .forEach(each -> each.close(nowS, "too few other instances are left"));
+        .forEach(circuit -> circuit.close(nowS, "too few other instances are left"));
   }
 
   boolean mayOpen() {

@@ -42,17 +42,17 @@ public final class SlidingCount {
   }
 
   public long calls(double nowS) {
-    return total(nowS, each -> each.calls.sum());
+    return total(nowS, slice -> slice.calls.sum());
   }
 
   public long marked(double nowS) {
-    return total(nowS, each -> each.marked);
+    return total(nowS, slice -> slice.marked);
   }
 
   private synchronized long total(double nowS, ToLongFunction<Slice> count) {
     long total = count.applyAsLong(slice(nowS));
-    for (Slice each : past) {
-      total += each.startsS > nowS - withinS ? count.applyAsLong(each) : 0;
+    for (Slice slice : past) {
+      total += slice.startsS > nowS - withinS ? count.applyAsLong(slice) : 0;
     }
     return total;
   }

@@ -55,39 +55,42 @@ public final class Callee {
     double nowS = guard.runtime.nowS();
     Map<String, Upstream> kept = new HashMap<>();
     Set<String> available = new HashSet<>();
-    for (Target.Instance each : target.instances) {
-      String address = each.host + ":" + each.port;
-      Upstream known = upstreams.get(each.id);
+    for (Target.Instance instance : target.instances) {
+      String address = instance.host + ":" + instance.port;
+      Upstream known = upstreams.get(instance.id);
       if (known == null || !known.address.equals(address)) {
         // In the first list, an instance is as old as its registration. A later one is new.
-        known = new Upstream(address, nowS - (hadList ? 0 : each.ageS));
+        known = new Upstream(address, nowS - (hadList ? 0 : instance.ageS));
       } else if (!known.isHealthy) {
         known.sinceS = nowS;
       }
-      known.isHealthy = each.healthy;
-      kept.put(each.id, known);
-      if (each.healthy) {
-        available.add(each.id);
+      known.isHealthy = instance.healthy;
+      kept.put(instance.id, known);
+      if (instance.healthy) {
+        available.add(instance.id);
       }
     }
     hadList |= target != Target.UNKNOWN;
     upstreams = kept;
     guard.hasInstances = !kept.isEmpty();
     Guard.Plan plan = guard.plan;
-    plan.ofInstances.forEach(each -> each.keepOnly(available, nowS));
+    plan.ofInstances.forEach(group -> group.keepOnly(available, nowS));
     planned = plan;
     listed = target;
   }
 
   /** Adds the instances that are ejected, and those at which calls wait with their number. */
   public void addStanding(Map<Kind, Integer> standing) {
-    for (Target.Instance each : listed.instances) {
-      if (guard.plan.ofInstances.stream().anyMatch(group -> group.opened().containsKey(each.id))) {
-        standing.put(new Kind(Kind.Part.EJECTED, guard.name, each.id, each.version(), 0), 1);
+    for (Target.Instance instance : listed.instances) {
+      if (guard.plan.ofInstances.stream()
+          .anyMatch(group -> group.opened().containsKey(instance.id))) {
+        standing.put(
+            new Kind(Kind.Part.EJECTED, guard.name, instance.id, instance.version(), 0), 1);
       }
-      int waiting = upstream(each).inFlight.get();
+      int waiting = upstream(instance).inFlight.get();
       if (waiting > 0) {
-        standing.put(new Kind(Kind.Part.WAITING, guard.name, each.id, each.version(), 0), waiting);
+        standing.put(
+            new Kind(Kind.Part.WAITING, guard.name, instance.id, instance.version(), 0), waiting);
       }
     }
   }

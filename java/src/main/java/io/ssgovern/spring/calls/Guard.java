@@ -104,8 +104,8 @@ public final class Guard {
      */
     public List<String> openCircuits() {
       return breakers.values().stream()
-          .filter(each -> each.rule().id.equals(id))
-          .flatMap(each -> each.opened().keySet().stream())
+          .filter(group -> group.rule().id.equals(id))
+          .flatMap(group -> group.opened().keySet().stream())
           .collect(Collectors.toList());
     }
   }
@@ -186,30 +186,31 @@ public final class Guard {
   /** Returns the ids of the limits and breakers in force. */
   public synchronized Set<String> ruleIds() {
     Set<String> ids = new HashSet<>();
-    limits.values().forEach(each -> ids.add(each.rule.id));
-    breakers.values().forEach(each -> ids.add(each.rule().id));
+    limits.values().forEach(limit -> ids.add(limit.rule.id));
+    breakers.values().forEach(group -> ids.add(group.rule().id));
     return ids;
   }
 
   /** Returns the limits and breakers in force. */
   public List<RuleView> views() {
     List<RuleView> views = new ArrayList<>();
-    plan.limits.forEach(each -> views.add(new RuleView(each.rule.id, false)));
-    breakers.values().forEach(each -> views.add(new RuleView(each.rule().id, true)));
+    plan.limits.forEach(limit -> views.add(new RuleView(limit.rule.id, false)));
+    breakers.values().forEach(group -> views.add(new RuleView(group.rule().id, true)));
     return views;
   }
 
   /** Reports what the rules have decided since the last call, and how many breakers are open. */
   public void report(Recorder recorder, long timeMs, Samples samples) {
-    tallies.forEach((rule, each) -> {
-      long passed = each.passed.sum() - each.reportedPassed;
-      long refused = each.refused.sum() - each.reportedRefused;
-      each.reportedPassed += passed;
-      each.reportedRefused += refused;
-      if (passed + refused > 0) {
-        recorder.addRule(timeMs, place == Place.INCOMING ? "" : name, rule, passed, refused);
-      }
-    });
+    tallies.forEach(
+        (rule, tally) -> {
+          long passed = tally.passed.sum() - tally.reportedPassed;
+          long refused = tally.refused.sum() - tally.reportedRefused;
+          tally.reportedPassed += passed;
+          tally.reportedRefused += refused;
+          if (passed + refused > 0) {
+            recorder.addRule(timeMs, place == Place.INCOMING ? "" : name, rule, passed, refused);
+          }
+        });
     for (BreakerGroup group : breakers.values()) {
       if (!group.opened().isEmpty()) {
         String what = isOfInstances(group.rule()) ? "instances.ejected" : "breakers.open";
@@ -221,8 +222,8 @@ public final class Guard {
   /** Returns the highest use of a limit on concurrent calls without a key; NaN if there is none. */
   public double load() {
     return plan.limits.stream()
-        .filter(each -> each.limiter instanceof Bulkhead && each.rule.by.isEmpty())
-        .mapToDouble(each -> ((Bulkhead) each.limiter).load())
+        .filter(limit -> limit.limiter instanceof Bulkhead && limit.rule.by.isEmpty())
+        .mapToDouble(limit -> ((Bulkhead) limit.limiter).load())
         .max()
         .orElse(Double.NaN);
   }
@@ -242,9 +243,11 @@ public final class Guard {
   /** Obeys these rules from the next call on. */
   public synchronized void configure(Rules rules) {
     Plan next = new Plan();
-    rules.switches.stream().filter(each -> applies(each.refusal.rule)).forEach(next.switches::add);
-    if (rules.routes.stream().anyMatch(each -> each.fault != null)) {
-      rules.routes.stream().filter(each -> applies(each.id)).forEach(next.routes::add);
+    rules.switches.stream()
+        .filter(thrown -> applies(thrown.refusal.rule))
+        .forEach(next.switches::add);
+    if (rules.routes.stream().anyMatch(route -> route.fault != null)) {
+      rules.routes.stream().filter(route -> applies(route.id)).forEach(next.routes::add);
     }
     planLimits(rules, next);
     planBreakers(rules, next);
@@ -283,12 +286,12 @@ public final class Guard {
       next.limits.add(limit);
       next.keyNames.addAll(rule.keyNames);
     }
-    gone.values().forEach(each -> each.limiter.close());
+    gone.values().forEach(dropped -> dropped.limiter.close());
   }
 
   private void planBreakers(Rules rules, Plan next) {
     List<BreakerRule> own = new ArrayList<>(rules.breakers);
-    own.removeIf(each -> !applies(each.id));
+    own.removeIf(breaker -> !applies(breaker.id));
     if (place == Place.OUTGOING) {
       own.add(BreakerRule.DEFAULT_EJECTION);
     }

@@ -63,7 +63,7 @@ public final class GuardedCall {
     taken = new String[plan.limits.size()];
     admittedS = guard.runtime.nowS();
     deadlineS = admittedS + timeoutS;
-    Rules.Switch thrown = Rules.first(plan.switches, each -> each.match, facts, null);
+    Rules.Switch thrown = Rules.first(plan.switches, switchRule -> switchRule.match, facts, null);
     if (thrown == null) {
       proceed(admittedS);
     } else {
@@ -195,7 +195,7 @@ public final class GuardedCall {
     } else if (stalled != null) {
       answerWith(stalled, nowS);
     } else if (passLimits(nowS) && passBreakers(nowS)) {
-      Rules.Route matched = Rules.first(plan.routes, each -> each.match, facts, null);
+      Rules.Route matched = Rules.first(plan.routes, route -> route.match, facts, null);
       if (matched != null
           && matched.fault != null
           && guard.runtime.random() < matched.fault.share) {
@@ -260,7 +260,7 @@ public final class GuardedCall {
   }
 
   private BreakerGroup first(List<BreakerGroup> groups) {
-    return Rules.first(groups, each -> each.rule().match, facts, null);
+    return Rules.first(groups, group -> group.rule().match, facts, null);
   }
 
   /** Refuses the call if the circuit gives it no permit. */

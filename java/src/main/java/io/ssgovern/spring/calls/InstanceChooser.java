@@ -103,7 +103,7 @@ final class InstanceChooser {
     if (tried.isEmpty() || usual.refusal != null) {
       return usual;
     }
-    Predicate<Target.Instance> isUntried = each -> !tried.contains(each.id);
+    Predicate<Target.Instance> isUntried = instance -> !tried.contains(instance.id);
     List<Target.Instance> others = Target.only(usual.instances, isUntried);
     if (others.isEmpty() && wasUnanswered) {
       Set<String> failed = new HashSet<>(ejection.opened().keySet());
@@ -124,7 +124,7 @@ final class InstanceChooser {
       Pool wanted = pool(Collections.emptySet());
       Refusal open = ejection.rule().refusal;
       if (open.hasSubstitute()
-          && wanted.instances.stream().anyMatch(each -> ejected.contains(each.id))) {
+          && wanted.instances.stream().anyMatch(instance -> ejected.contains(instance.id))) {
         return new Pool(open);
       }
     }
@@ -160,6 +160,6 @@ final class InstanceChooser {
   }
 
   private List<Target.Instance> awake(List<Target.Instance> instances, double nowS) {
-    return Target.only(instances, each -> callee.upstream(each).restsUntilS <= nowS);
+    return Target.only(instances, instance -> callee.upstream(instance).restsUntilS <= nowS);
   }
 }

@@ -43,8 +43,8 @@ final class Pool {
   private Pool(Refusal refusal, List<Target.Instance> instances, String zone) {
     this.refusal = refusal;
     this.instances = instances;
-    fullWeights = instances.stream().mapToDouble(each -> each.weight).toArray();
-    List<Target.Instance> own = Target.only(instances, each -> each.zone.equals(zone));
+    fullWeights = instances.stream().mapToDouble(instance -> instance.weight).toArray();
+    List<Target.Instance> own = Target.only(instances, instance -> instance.zone.equals(zone));
     near = own.size() < NEAR_INSTANCES_MIN ? this : new Pool(own, null);
   }
 

@@ -78,7 +78,7 @@ public final class Target {
     /** Dubbo 3 registers its own port under the application's name too. */
     boolean servesHttp() {
       // Spring Cloud Alibaba 2.2 describes Dubbo in the metadata of the HTTP instance.
-      return labels.keySet().stream().noneMatch(each -> each.startsWith("dubbo.metadata"))
+      return labels.keySet().stream().noneMatch(label -> label.startsWith("dubbo.metadata"))
           || "SPRING_CLOUD".equals(labels.get("preserved.register.source"))
           || labels.getOrDefault("dubbo.endpoints", "").contains(port + ",\"protocol\":\"rest\"")
           || "true".equals(labels.get("ssg-http"));
@@ -142,7 +142,7 @@ public final class Target {
         service,
         nowMs,
         only(
-            service.get("instances").list(each -> readInstance(each, nowMs)),
+            service.get("instances").list(json -> readInstance(json, nowMs)),
             Instance::servesHttp));
   }
 
@@ -152,14 +152,14 @@ public final class Target {
     memberKey = membership.keyOf(service.text("service"));
     this.instances = instances;
     rules = new Rules(service.get("rules"), nowMs);
-    for (Instance each : only(instances, Target::hasLane)) {
-      members.computeIfAbsent(each.labels.get("lane"), name -> new ArrayList<>()).add(each);
+    for (Instance instance : only(instances, Target::hasLane)) {
+      members.computeIfAbsent(instance.labels.get("lane"), name -> new ArrayList<>()).add(instance);
     }
     for (Rules.Lane lane : rules.lanes) {
-      members.put(lane.name, only(instances, each -> lane.members.test(each.labels)));
+      members.put(lane.name, only(instances, instance -> lane.members.test(instance.labels)));
     }
     Predicate<Instance> isMember =
-        each -> rules.lanes.stream().anyMatch(lane -> lane.members.test(each.labels));
+        instance -> rules.lanes.stream().anyMatch(lane -> lane.members.test(instance.labels));
     baseline = only(instances, isMember.or(Target::hasLane).negate());
   }
 
@@ -176,7 +176,7 @@ public final class Target {
 
   /** Whether the service has instances, and none of them serves HTTP. */
   public boolean hasOnlyDubbo() {
-    return instances.isEmpty() && !source.get("instances").list(each -> each).isEmpty();
+    return instances.isEmpty() && !source.get("instances").list(json -> json).isEmpty();
   }
 
   /** Returns the same rules with other instances. */
@@ -204,7 +204,7 @@ public final class Target {
       lane = rules.laneEntered(caller.name, before, context.isServed ? null : random);
     }
     Facts facts = new Facts(call, caller.name, caller.labels, lane);
-    Rules.Switch thrown = Rules.first(rules.switches, one -> one.match, facts, null);
+    Rules.Switch thrown = Rules.first(rules.switches, switchRule -> switchRule.match, facts, null);
     if (thrown != null) {
       return new Decision(this, facts, null, new Pool(thrown.refusal), Collections.emptyMap());
     }
@@ -214,7 +214,7 @@ public final class Target {
     Pool pool =
         pools.computeIfAbsent(
             Arrays.asList(known, side),
-            each -> pool(known, side, Collections.emptySet(), zoneOf(facts)));
+            key -> pool(known, side, Collections.emptySet(), zoneOf(facts)));
     return new Decision(this, facts, side, pool, headers(caller, context.inLane(lane), call));
   }
 
@@ -247,16 +247,19 @@ public final class Target {
     List<List<Instance>> scopes =
         strict == null ? Arrays.asList(own, baseline, instances) : Arrays.asList(own);
     List<List<Instance>> tried = new ArrayList<>();
-    scopes.forEach(each -> tried.add(only(each, one -> one.healthy && !avoided.contains(one.id))));
+    scopes.forEach(
+        group ->
+            tried.add(only(group, instance -> instance.healthy && !avoided.contains(instance.id))));
     if (strict == null && failing.isEmpty()) {
-      scopes.forEach(each -> tried.add(only(each, one -> one.healthy)));
+      scopes.forEach(group -> tried.add(only(group, instance -> instance.healthy)));
       tried.addAll(scopes);
     }
-    List<Instance> scope = tried.stream().filter(each -> !each.isEmpty()).findFirst().orElse(null);
+    List<Instance> scope =
+        tried.stream().filter(group -> !group.isEmpty()).findFirst().orElse(null);
     if (scope == null) {
       return new Pool(strict == null ? unrouted : strict);
     }
-    List<Instance> routed = only(scope, each -> side.to.test(each.labels));
+    List<Instance> routed = only(scope, instance -> side.to.test(instance.labels));
     if (routed.isEmpty() && !failing.isEmpty()) {
       return new Pool(unrouted);
     }
@@ -291,17 +294,17 @@ public final class Target {
     return instances.stream().filter(test).collect(Collectors.toList());
   }
 
-  private static Instance readInstance(Json each, long nowMs) {
+  private static Instance readInstance(Json json, long nowMs) {
     Instance instance =
         new Instance(
-            each.text("id"),
-            each.text("host"),
-            (int) each.number("port"),
-            each.number("weight"),
-            each.flag("healthy"),
-            each.text("zone"),
-            Collections.unmodifiableMap(each.get("labels").map(Json::text)));
-    instance.ageS = Math.max(0, nowMs - each.number("registered_at_ms", 0)) / 1000;
+            json.text("id"),
+            json.text("host"),
+            (int) json.number("port"),
+            json.number("weight"),
+            json.flag("healthy"),
+            json.text("zone"),
+            Collections.unmodifiableMap(json.get("labels").map(Json::text)));
+    instance.ageS = Math.max(0, nowMs - json.number("registered_at_ms", 0)) / 1000;
     return instance;
   }
 }

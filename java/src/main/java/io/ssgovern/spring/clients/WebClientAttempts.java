@@ -66,7 +66,7 @@ final class WebClientAttempts implements BeanPostProcessor {
           call,
           copy,
           () -> balancing.filter(repeatable, timed),
-          each -> report(call, copy, each),
+          response -> report(call, copy, response),
           Retrying::responseOf);
     }
 

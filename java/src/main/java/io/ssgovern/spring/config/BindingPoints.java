@@ -106,8 +106,8 @@ final class BindingPoints {
       }
       // A prototype that was injected somewhere is not created again.
       boolean isKept = definition.isPrototype() && beans.getDependentBeans(name).length > 0;
-      for (TypeDescriptor each : parametersAndFields(type, definition)) {
-        injected.add(new Injected(name, each, definition.isSingleton() || isKept));
+      for (TypeDescriptor descriptor : parametersAndFields(type, definition)) {
+        injected.add(new Injected(name, descriptor, definition.isSingleton() || isKept));
       }
     }
   }
@@ -120,8 +120,9 @@ final class BindingPoints {
   /** The attribute's name and type differ between Boot 2 and 3. */
   private static boolean isImmutable(BeanDefinition definition) {
     return Stream.of(definition.attributeNames())
-        .filter(each -> each.endsWith("BindMethod"))
-        .anyMatch(each -> "VALUE_OBJECT".equals(String.valueOf(definition.getAttribute(each))));
+        .filter(attribute -> attribute.endsWith("BindMethod"))
+        .anyMatch(
+            attribute -> "VALUE_OBJECT".equals(String.valueOf(definition.getAttribute(attribute))));
   }
 
   private static List<TypeDescriptor> parametersAndFields(
@@ -135,20 +136,21 @@ final class BindingPoints {
               factory == null ? type.getDeclaredConstructors() : new Executable[] {factory}));
       ReflectionUtils.doWithFields(
           type,
-          each -> found.add(new TypeDescriptor(each)),
-          each -> each.isAnnotationPresent(Value.class));
+          field -> found.add(new TypeDescriptor(field)),
+          field -> field.isAnnotationPresent(Value.class));
       ReflectionUtils.doWithMethods(
           type,
-          each -> found.add(new TypeDescriptor(new Setter(each))),
-          each -> each.isAnnotationPresent(Value.class) && each.getParameterCount() == 1);
+          method -> found.add(new TypeDescriptor(new Setter(method))),
+          method -> method.isAnnotationPresent(Value.class) && method.getParameterCount() == 1);
     } catch (LinkageError | IllegalStateException needsAnAbsentLibrary) {
       // Spring cannot inject into such a class either.
       return found;
     }
     methods.stream()
-        .flatMap(each -> Stream.of(each.getParameters()))
-        .filter(each -> each.isAnnotationPresent(Value.class))
-        .forEach(each -> found.add(new TypeDescriptor(MethodParameter.forParameter(each))));
+        .flatMap(method -> Stream.of(method.getParameters()))
+        .filter(parameter -> parameter.isAnnotationPresent(Value.class))
+        .forEach(
+            parameter -> found.add(new TypeDescriptor(MethodParameter.forParameter(parameter))));
     return found;
   }
 

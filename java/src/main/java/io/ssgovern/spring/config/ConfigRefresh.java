@@ -101,10 +101,10 @@ public class ConfigRefresh implements SmartApplicationListener {
   /** Returns each watch as text, by the name of its source. */
   private Map<String, String> watches() {
     Map<String, String> found = new TreeMap<>();
-    for (PropertySource<?> each : context.getEnvironment().getPropertySources()) {
-      Object watch = each.getName().contains(OWN_SOURCE) ? each.getProperty(WATCH) : null;
+    for (PropertySource<?> source : context.getEnvironment().getPropertySources()) {
+      Object watch = source.getName().contains(OWN_SOURCE) ? source.getProperty(WATCH) : null;
       if (watch != null) {
-        found.put(each.getName(), watch.toString());
+        found.put(source.getName(), watch.toString());
       }
     }
     return found;
@@ -116,8 +116,8 @@ public class ConfigRefresh implements SmartApplicationListener {
     Set<String> listed = new HashSet<>();
     watches.values().forEach(e -> listed.addAll(Json.parse(e).get("sources").list(Json::text)));
     MutablePropertySources sources = context.getEnvironment().getPropertySources();
-    for (PropertySource<?> each : sources) {
-      String name = each.getName();
+    for (PropertySource<?> source : sources) {
+      String name = source.getName();
       int start = name.indexOf(OWN_SOURCE);
       if (start >= 0 && !watches.containsKey(name) && !listed.contains(name.substring(start))) {
         // An empty source keeps the place in the order, in case the item returns.
@@ -135,11 +135,11 @@ public class ConfigRefresh implements SmartApplicationListener {
   }
 
   private static boolean isEncrypted(MutablePropertySources sources, String key) {
-    for (PropertySource<?> each : sources) {
-      if (each instanceof EnumerablePropertySource
-          && !DECRYPTED.equals(each.getName())
-          && each.containsProperty(key)) {
-        return String.valueOf(each.getProperty(key)).startsWith("{cipher}");
+    for (PropertySource<?> source : sources) {
+      if (source instanceof EnumerablePropertySource
+          && !DECRYPTED.equals(source.getName())
+          && source.containsProperty(key)) {
+        return String.valueOf(source.getProperty(key)).startsWith("{cipher}");
       }
     }
     return false;
@@ -184,7 +184,7 @@ public class ConfigRefresh implements SmartApplicationListener {
   private String refresh(ContextRefresher refresher) {
     try {
       Set<String> keys = new HashSet<>(refresher.refresh());
-      keys.removeIf(each -> each.startsWith("config.client."));
+      keys.removeIf(key -> key.startsWith("config.client."));
       LOG.info("refreshed; changed properties: " + keys);
       String problem = routes == null ? "" : routes.problem();
       StartupSettings settings = context.getBeanProvider(StartupSettings.class).getIfUnique();
@@ -217,7 +217,7 @@ public class ConfigRefresh implements SmartApplicationListener {
 
   private static List<Json> parsed(Map<String, String> watches) {
     List<Json> found = new ArrayList<>();
-    watches.values().forEach(each -> found.add(Json.parse(each)));
+    watches.values().forEach(watch -> found.add(Json.parse(watch)));
     return found;
   }
 

@@ -58,14 +58,14 @@ final class DryRun {
 
   /** Throws InvalidConfigurationException if a bean cannot have the properties after a change. */
   void check(EnvironmentDiff change) {
-    for (BindingPoints.Prefixed each : bindings.prefixed) {
-      if (change.touches(each.prefix)) {
-        requireNoNew(faults(each, change.after), () -> faults(each, change.before));
+    for (BindingPoints.Prefixed prefixed : bindings.prefixed) {
+      if (change.touches(prefixed.prefix)) {
+        requireNoNew(faults(prefixed, change.after), () -> faults(prefixed, change.before));
       }
     }
-    for (BindingPoints.Injected each : bindings.injected) {
-      if (change.affects(each.expression)) {
-        requireNoNew(faults(each, change.after), () -> faults(each, change.before));
+    for (BindingPoints.Injected injected : bindings.injected) {
+      if (change.affects(injected.expression)) {
+        requireNoNew(faults(injected, change.after), () -> faults(injected, change.before));
       }
     }
     requireNoNew(faultsOfLevels(change.after), () -> faultsOfLevels(change.before));
@@ -73,10 +73,10 @@ final class DryRun {
 
   /** Throws InvalidConfigurationException if a secret cannot be converted for a {@code @Value}. */
   void checkSecrets(Environment environment, Secrets secrets) {
-    for (BindingPoints.Injected each : bindings.injected) {
-      String text = environment.resolvePlaceholders(each.expression);
-      if (!text.contains("${") && !text.equals(each.expression) && secrets.isIn(text)) {
-        requireNoNew(faults(each, environment), Collections::emptyList);
+    for (BindingPoints.Injected injected : bindings.injected) {
+      String text = environment.resolvePlaceholders(injected.expression);
+      if (!text.contains("${") && !text.equals(injected.expression) && secrets.isIn(text)) {
+        requireNoNew(faults(injected, environment), Collections::emptyList);
       }
     }
   }
@@ -154,14 +154,15 @@ final class DryRun {
     List<String> found = new ArrayList<>();
     if (cause instanceof BindValidationException) {
       ValidationErrors errors = ((BindValidationException) cause).getValidationErrors();
-      for (ObjectError each : errors) {
-        String field = each instanceof FieldError ? "." + ((FieldError) each).getField() : "";
-        found.add(errors.getName() + field + " violates " + each.getCode());
+      for (ObjectError violation : errors) {
+        String field =
+            violation instanceof FieldError ? "." + ((FieldError) violation).getField() : "";
+        found.add(errors.getName() + field + " violates " + violation.getCode());
       }
     } else if (cause instanceof UnboundConfigurationPropertiesException) {
       ((UnboundConfigurationPropertiesException) cause)
           .getUnboundProperties()
-          .forEach(each -> found.add(each.getName() + " is unknown"));
+          .forEach(property -> found.add(property.getName() + " is unknown"));
     } else {
       Class<?> type = failure.getTarget().getType().toClass();
       found.add(failure.getName() + " is no valid " + type.getSimpleName());
@@ -175,11 +176,11 @@ final class DryRun {
     BeanFactoryAnnotationUtils.qualifiedBeansOfType(beans, GenericConverter.class, mark)
         .values()
         .forEach(conversion::addConverter);
-    for (Converter<?, ?> each :
+    for (Converter<?, ?> converter :
         BeanFactoryAnnotationUtils.qualifiedBeansOfType(beans, Converter.class, mark).values()) {
       // A lambda does not tell its types. Its properties then fail alike before and after.
-      if (!each.getClass().isSynthetic()) {
-        conversion.addConverter(each);
+      if (!converter.getClass().isSynthetic()) {
+        conversion.addConverter(converter);
       }
     }
     return new Binder(

@@ -44,9 +44,10 @@ final class EffectCheck {
     String migrated = LegacyRoutes.ARE_MIGRATED ? "|" + Pattern.quote(LegacyRoutes.OLD) : "";
     rebuilt =
         bindings.prefixed.stream()
-            .filter(each -> hasRoutes && GATEWAY.equals(each.type.getName()))
+            .filter(prefixed -> hasRoutes && GATEWAY.equals(prefixed.type.getName()))
             .map(
-                each -> "|(" + each.prefix + "[.](routes|default-filters)" + migrated + ")(\\[.+)?")
+                prefixed ->
+                    "|(" + prefixed.prefix + "[.](routes|default-filters)" + migrated + ")(\\[.+)?")
             .reduce(LEVELS, String::concat);
   }
 
@@ -55,20 +56,20 @@ final class EffectCheck {
     Set<String> doubted = new TreeSet<>();
     Set<String> unbound = new TreeSet<>();
     List<String> expressions = new ArrayList<>();
-    bindings.injected.forEach(each -> expressions.add(each.expression));
+    bindings.injected.forEach(injected -> expressions.add(injected.expression));
     for (String key : change.keys) {
       if (key.matches(rebuilt) || key.startsWith("spring.config.activate.")) {
         continue;
       }
-      if (isBound(key, each -> !follows(each))) {
+      if (isBound(key, prefixed -> !follows(prefixed))) {
         doubted.add(key);
       } else if (!isBound(key, this::follows)) {
         (key.matches(OF_SPRING) ? doubted : unbound).add(key);
       }
     }
     // A property in a placeholder is judged by the @Value or the property that has the placeholder.
-    for (ConfigurableEnvironment each : Arrays.asList(change.before, change.after)) {
-      Set<ConfigurationPropertyName> used = placeholders(each, expressions, change.keys);
+    for (ConfigurableEnvironment state : Arrays.asList(change.before, change.after)) {
+      Set<ConfigurationPropertyName> used = placeholders(state, expressions, change.keys);
       unbound.removeIf(key -> used.contains(nameOf(key)));
     }
     doubted.addAll(unbound);
@@ -81,7 +82,8 @@ final class EffectCheck {
     return bound != null
         && bound.get(nameOf(key)) != null
         && bindings.prefixed.stream()
-            .anyMatch(each -> EnvironmentDiff.isUnder(each.prefix, key) && kind.test(each));
+            .anyMatch(
+                prefixed -> EnvironmentDiff.isUnder(prefixed.prefix, key) && kind.test(prefixed));
   }
 
   /** Whether a refresh reaches the code that uses a bean's properties. */
@@ -89,10 +91,10 @@ final class EffectCheck {
     boolean isOwn =
         AutoConfigurationPackages.has(beans)
             && AutoConfigurationPackages.get(beans).stream()
-                .anyMatch(each -> bean.type.getName().startsWith(each + "."));
+                .anyMatch(packageName -> bean.type.getName().startsWith(packageName + "."));
     return (isOwn || isRecreated(bean.name))
         && Stream.of(beans.getDependentBeans(BindingPoints.publicName(bean.name)))
-            .allMatch(each -> isRecreated(each) || keeps(each, bean.type));
+            .allMatch(dependent -> isRecreated(dependent) || keeps(dependent, bean.type));
   }
 
   private boolean isRecreated(String name) {
@@ -123,7 +125,7 @@ final class EffectCheck {
         };
     watched.getPropertySources().addFirst(recorder);
     Stream.concat(expressions.stream(), keys.stream().map(key -> written(environment, key)))
-        .forEach(each -> EnvironmentDiff.resolved(watched, each));
+        .forEach(text -> EnvironmentDiff.resolved(watched, text));
     return names;
   }
 
@@ -139,15 +141,15 @@ final class EffectCheck {
   private static ConfigurableEnvironment itemsOf(ConfigurableEnvironment environment) {
     ConfigurableEnvironment copy = ImportedItems.copyOf(environment);
     environment.getPropertySources().stream()
-        .filter(each -> !ImportedItems.isDocument(each))
-        .forEach(each -> copy.getPropertySources().remove(each.getName()));
+        .filter(source -> !ImportedItems.isDocument(source))
+        .forEach(source -> copy.getPropertySources().remove(source.getName()));
     return ImportedItems.copyOf(copy);
   }
 
   /** Returns a property's value with its placeholders. */
   private static String written(ConfigurableEnvironment environment, String key) {
     return environment.getPropertySources().stream()
-        .map(each -> each.getProperty(key))
+        .map(source -> source.getProperty(key))
         .filter(Objects::nonNull)
         .findFirst()
         .map(String::valueOf)

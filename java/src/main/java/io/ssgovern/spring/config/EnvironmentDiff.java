@@ -35,8 +35,8 @@ final class EnvironmentDiff {
     Map<String, String> now = valuesOf(after, key -> true);
     keys.addAll(old.keySet());
     keys.addAll(now.keySet());
-    keys.removeIf(each -> Objects.equals(old.get(each), now.get(each)));
-    keys.stream().filter(each -> !now.containsKey(each)).forEach(removed::add);
+    keys.removeIf(name -> Objects.equals(old.get(name), now.get(name)));
+    keys.stream().filter(name -> !now.containsKey(name)).forEach(removed::add);
   }
 
   static boolean isUnder(ConfigurationPropertyName prefix, String key) {
@@ -45,7 +45,7 @@ final class EnvironmentDiff {
   }
 
   boolean touches(ConfigurationPropertyName prefix) {
-    return keys.stream().anyMatch(each -> isUnder(prefix, each));
+    return keys.stream().anyMatch(key -> isUnder(prefix, key));
   }
 
   /** Whether a text with placeholders resolves differently. */

@@ -33,12 +33,12 @@ final class ImportSlot extends AbstractMap<String, Object> {
     Set<String> failed = new TreeSet<>();
     SHOWN.set(new HashMap<>(document.getSource()));
     try {
-      for (Map.Entry<String, Object> each : document.getSource().entrySet()) {
+      for (Map.Entry<String, Object> entry : document.getSource().entrySet()) {
         try {
-          Object decoded = slot.getProperty(each.getKey());
-          each.setValue(decoded == null ? each.getValue() : decoded);
+          Object decoded = slot.getProperty(entry.getKey());
+          entry.setValue(decoded == null ? entry.getValue() : decoded);
         } catch (RuntimeException mayQuoteTheValue) {
-          failed.add(each.getKey());
+          failed.add(entry.getKey());
         }
       }
     } finally {

@@ -73,10 +73,10 @@ final class ImportedItems {
     if (live == null) {
       return;
     }
-    for (PropertySource<?> each : live.getPropertySources()) {
-      String slot = each.getName().replaceFirst(" version .*", "");
-      if (isDocument(each) && fresh.getPropertySources().contains(slot)) {
-        fresh.getPropertySources().addBefore(slot, each);
+    for (PropertySource<?> source : live.getPropertySources()) {
+      String slot = source.getName().replaceFirst(" version .*", "");
+      if (isDocument(source) && fresh.getPropertySources().contains(slot)) {
+        fresh.getPropertySources().addBefore(slot, source);
       }
     }
   }
@@ -85,8 +85,8 @@ final class ImportedItems {
   static void removeFrom(ConfigurableEnvironment environment) {
     MutablePropertySources sources = environment.getPropertySources();
     sources.stream()
-        .filter(each -> isDocument(each) || NAME.equals(each.getName()))
-        .forEach(each -> sources.remove(each.getName()));
+        .filter(source -> isDocument(source) || NAME.equals(source.getName()))
+        .forEach(source -> sources.remove(source.getName()));
   }
 
   /** Returns the properties of each document in an environment, the strongest first. */
@@ -105,9 +105,10 @@ final class ImportedItems {
   static StandardEnvironment copyOf(ConfigurableEnvironment original) {
     StandardEnvironment copy = new StandardEnvironment();
     MutablePropertySources sources = copy.getPropertySources();
-    sources.forEach(each -> sources.remove(each.getName()));
+    sources.forEach(source -> sources.remove(source.getName()));
     original.getPropertySources().stream()
-        .filter(each -> !ConfigurationPropertySources.isAttachedConfigurationPropertySource(each))
+        .filter(
+            source -> !ConfigurationPropertySources.isAttachedConfigurationPropertySource(source))
         .forEach(sources::addLast);
     ConfigurationPropertySources.attach(copy);
     copy.setActiveProfiles(original.getActiveProfiles());
@@ -136,21 +137,22 @@ final class ImportedItems {
           String versions = wanted + " version ";
           sources.stream()
               .filter(
-                  each ->
-                      each.getName().startsWith(versions) || LegacyRoutes.isCopyOf(versions, each))
-              .filter(each -> !documents.contains(each))
+                  source ->
+                      source.getName().startsWith(versions)
+                          || LegacyRoutes.isCopyOf(versions, source))
+              .filter(source -> !documents.contains(source))
               .forEach(outdated::add);
-          for (Item.Document each : documents) {
-            LegacyRoutes.translate(each.getSource());
-            undecodable.addAll(ImportSlot.decode(each, sources.get(wanted.toString())));
-            if (each.isSecret) {
-              secrets.add(each);
+          for (Item.Document document : documents) {
+            LegacyRoutes.translate(document.getSource());
+            undecodable.addAll(ImportSlot.decode(document, sources.get(wanted.toString())));
+            if (document.isSecret) {
+              secrets.add(document);
             }
-            sources.addBefore(wanted.toString(), each);
+            sources.addBefore(wanted.toString(), document);
           }
         });
     // Last, so that no reader finds a property missing in between.
-    outdated.forEach(each -> sources.remove(each.getName()));
+    outdated.forEach(source -> sources.remove(source.getName()));
     return undecodable;
   }
 
@@ -163,8 +165,8 @@ final class ImportedItems {
   /** Names the items that exist, with their versions. */
   static String describe(Map<ItemImport, Item> items) {
     return items.entrySet().stream()
-        .filter(each -> each.getValue().version > 0)
-        .map(each -> each.getKey() + " version " + each.getValue().version)
+        .filter(entry -> entry.getValue().version > 0)
+        .map(entry -> entry.getKey() + " version " + entry.getValue().version)
         .collect(Collectors.toList())
         .toString();
   }

@@ -41,7 +41,7 @@ public class InPlaceRebinder extends ConfigurationPropertiesRebinder {
       return;
     }
     EnvironmentDiff change = new EnvironmentDiff(before, last);
-    bindings().prefixed.forEach(each -> removals.apply(each, change));
+    bindings().prefixed.forEach(prefixed -> removals.apply(prefixed, change));
     super.rebind();
     if (!problem().isEmpty()) {
       LogFactory.getLog(getClass()).warn("the application has refreshed, but " + problem());
@@ -54,7 +54,8 @@ public class InPlaceRebinder extends ConfigurationPropertiesRebinder {
       // Spring also binds the beans of a bootstrap context.
       return super.rebind(name);
     }
-    if (bindings().prefixed.stream().anyMatch(each -> each.isFixed && each.name.equals(name))) {
+    if (bindings().prefixed.stream()
+        .anyMatch(prefixed -> prefixed.isFixed && prefixed.name.equals(name))) {
       return false;
     }
     try {

@@ -73,8 +73,8 @@ final class Item {
     String title = wanted + " version " + version;
     List<Document> active = new ArrayList<>();
     try {
-      for (PropertySource<?> each : parsed(wanted, title)) {
-        Document document = new Document((EnumerablePropertySource<?>) each, isSecret);
+      for (PropertySource<?> source : parsed(wanted, title)) {
+        Document document = new Document((EnumerablePropertySource<?>) source, isSecret);
         if (isActive(document, environment)) {
           active.add(0, checked(document));
         }
@@ -109,8 +109,8 @@ final class Item {
     } else if ("properties".equals(type)) {
       // Spring reads such a file as ISO 8859-1.
       StringBuilder ascii = new StringBuilder();
-      for (char each : content.toCharArray()) {
-        ascii.append(each < 0x80 ? each : String.format("\\u%04x", (int) each));
+      for (char character : content.toCharArray()) {
+        ascii.append(character < 0x80 ? character : String.format("\\u%04x", (int) character));
       }
       byte[] bytes = ascii.toString().getBytes(StandardCharsets.US_ASCII);
       return new PropertiesPropertySourceLoader().load(title, new ByteArrayResource(bytes));

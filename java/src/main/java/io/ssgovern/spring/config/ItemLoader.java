@@ -80,9 +80,10 @@ public final class ItemLoader
 
   /** Called by the post-processors, which Spring Cloud runs again in each of its own refreshes. */
   static void loadEarly(ConfigurableEnvironment environment, SpringApplication application) {
-    for (Object each : application == null ? Collections.emptySet() : application.getListeners()) {
-      if (each instanceof ItemLoader) {
-        ((ItemLoader) each).tryFirst(environment);
+    for (Object source :
+        application == null ? Collections.emptySet() : application.getListeners()) {
+      if (source instanceof ItemLoader) {
+        ((ItemLoader) source).tryFirst(environment);
       }
     }
   }
@@ -140,9 +141,9 @@ public final class ItemLoader
 
   private static Map<ItemImport, Item> slotsIn(ConfigurableEnvironment environment) {
     Map<ItemImport, Item> unknown = new LinkedHashMap<>();
-    for (PropertySource<?> each : environment.getPropertySources()) {
-      if (each.getSource() instanceof ImportSlot) {
-        unknown.put(((ImportSlot) each.getSource()).item, Item.UNKNOWN);
+    for (PropertySource<?> source : environment.getPropertySources()) {
+      if (source.getSource() instanceof ImportSlot) {
+        unknown.put(((ImportSlot) source.getSource()).item, Item.UNKNOWN);
       }
     }
     return unknown;
@@ -179,10 +180,10 @@ public final class ItemLoader
 
   /** That file's context is another one, and would not pass the places on. */
   private static void checkNotInBootstrapFile(ConfigurableEnvironment environment) {
-    for (PropertySource<?> each : environment.getPropertySources()) {
-      if (each instanceof MapPropertySource
-          && each.getName().startsWith("Config resource")
-          && ((MapPropertySource) each)
+    for (PropertySource<?> source : environment.getPropertySources()) {
+      if (source instanceof MapPropertySource
+          && source.getName().startsWith("Config resource")
+          && ((MapPropertySource) source)
               .getSource().values().stream()
                   .anyMatch(value -> value.toString().contains(ItemImport.PREFIX))) {
         throw new IllegalStateException(

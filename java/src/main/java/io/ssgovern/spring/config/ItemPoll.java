@@ -82,7 +82,7 @@ final class ItemPoll {
     String bound = environment.getProperty("server.address", "").replaceAll("^[0.:]*$", "");
     boolean isChosen =
         Settings.namesUnder(environment, "spring.cloud.inetutils").stream()
-            .anyMatch(each -> each.matches("(?i).*(networks|interfaces).*"));
+            .anyMatch(name -> name.matches("(?i).*(networks|interfaces).*"));
     return bound.isEmpty() && isChosen
         ? environment.getProperty("spring.cloud.client.ip-address", "")
         : bound;
@@ -135,10 +135,10 @@ final class ItemPoll {
   /** Returns {@code received} with the changes in a node's response. */
   Map<ItemImport, Item> merged(Map<ItemImport, Item> received, Json answer) {
     Map<ItemImport, Item> newest = new LinkedHashMap<>(received);
-    for (Json sent : answer.get("items").list(each -> each)) {
-      for (ItemImport each : received.keySet()) {
-        if (each.name.equals(sent.text("name")) && groupOf(each).equals(sent.text("group"))) {
-          newest.put(each, new Item(sent));
+    for (Json sent : answer.get("items").list(json -> json)) {
+      for (ItemImport wanted : received.keySet()) {
+        if (wanted.name.equals(sent.text("name")) && groupOf(wanted).equals(sent.text("group"))) {
+          newest.put(wanted, new Item(sent));
         }
       }
     }

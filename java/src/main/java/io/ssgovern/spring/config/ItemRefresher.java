@@ -120,8 +120,8 @@ final class ItemRefresher {
     }
     StaticFields statics = new StaticFields();
     bindings.prefixed.stream()
-        .filter(each -> change.touches(each.prefix))
-        .forEach(each -> statics.add(each.type));
+        .filter(prefixed -> change.touches(prefixed.prefix))
+        .forEach(prefixed -> statics.add(prefixed.type));
     try {
       dryRun.check(change);
     } finally {
@@ -130,7 +130,7 @@ final class ItemRefresher {
     }
     Map<ItemImport, Item> old = imports.used;
     try {
-      refresh(items, change, each -> true);
+      refresh(items, change, prefixed -> true);
     } catch (RuntimeException | Error e) {
       statics.restore();
       undo(old, new EnvironmentDiff(change.after, change.before));
@@ -149,15 +149,15 @@ final class ItemRefresher {
         new ArrayList<>(new EffectCheck(beans, bindings, routes != null).inDoubt(since));
     doubted.removeAll(stale);
     // The publisher sees only the start of a long warning.
-    doubted.sort(Comparator.comparing(each -> !last.keys.contains(each)));
+    doubted.sort(Comparator.comparing(key -> !last.keys.contains(key)));
     Map<String, Collection<String>> parts = new LinkedHashMap<>();
     parts.put("it needs a restart to apply ", stale);
     parts.put("its own settings override ", EffectCheck.overridden(since));
     parts.put("it may need a restart to apply ", doubted);
     warning =
         parts.entrySet().stream()
-            .filter(each -> !each.getValue().isEmpty())
-            .map(each -> each.getKey() + String.join(", ", each.getValue()))
+            .filter(part -> !part.getValue().isEmpty())
+            .map(part -> part.getKey() + String.join(", ", part.getValue()))
             .collect(Collectors.joining("; "));
     if (!warning.isEmpty()) {
       LOG.warn("the application has refreshed, but " + warning);
@@ -172,7 +172,7 @@ final class ItemRefresher {
 
   private void undo(Map<ItemImport, Item> old, EnvironmentDiff back) {
     try {
-      refresh(old, back, each -> !each.hasStaticSetters);
+      refresh(old, back, prefixed -> !prefixed.hasStaticSetters);
     } catch (RuntimeException | LinkageError e) {
       LOG.error(
           "going back to the previous configuration failed too, so restart this application: "
@@ -207,7 +207,9 @@ final class ItemRefresher {
   }
 
   private void refreshBeans(EnvironmentDiff change, Predicate<BindingPoints.Prefixed> resettable) {
-    bindings.prefixed.stream().filter(resettable).forEach(each -> removals.apply(each, change));
+    bindings.prefixed.stream()
+        .filter(resettable)
+        .forEach(prefixed -> removals.apply(prefixed, change));
     setLevels(change);
     rebinder.rebind(change);
     context.getBean(RefreshScope.class).refreshAll();
@@ -262,14 +264,16 @@ final class ItemRefresher {
     Set<ConfigurationPropertyName> fixed = new HashSet<>();
     Stream.of(READ_ONCE).map(ConfigurationPropertyName::of).forEach(fixed::add);
     Set<String> found = new TreeSet<>();
-    bindings.prefixed.stream().filter(each -> each.isFixed).forEach(each -> fixed.add(each.prefix));
-    removals.kept(environment).forEach(each -> found.add("the removal of " + each));
+    bindings.prefixed.stream()
+        .filter(prefixed -> prefixed.isFixed)
+        .forEach(prefixed -> fixed.add(prefixed.prefix));
+    removals.kept(environment).forEach(key -> found.add("the removal of " + key));
     for (ConfigurationPropertyName prefix : fixed) {
-      since.keys.stream().filter(each -> EnvironmentDiff.isUnder(prefix, each)).forEach(found::add);
+      since.keys.stream().filter(key -> EnvironmentDiff.isUnder(prefix, key)).forEach(found::add);
     }
     bindings.injected.stream()
-        .filter(each -> each.isFixed && since.affects(each.expression))
-        .forEach(each -> found.add(each.toString()));
+        .filter(injected -> injected.isFixed && since.affects(injected.expression))
+        .forEach(injected -> found.add(injected.toString()));
     return found;
   }
 }

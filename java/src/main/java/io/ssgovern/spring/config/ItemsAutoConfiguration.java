@@ -39,7 +39,7 @@ public class ItemsAutoConfiguration {
     }
     LOG.info("starting with " + ImportedItems.describe(imports.used));
     return beans -> {
-      if (imports.used.values().stream().anyMatch(each -> each.isSecret)) {
+      if (imports.used.values().stream().anyMatch(item -> item.isSecret)) {
         new DryRun(beans, new BindingPoints(beans, environment))
             .checkSecrets(environment, imports.secrets);
       }

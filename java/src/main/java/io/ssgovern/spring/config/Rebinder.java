@@ -54,13 +54,13 @@ final class Rebinder {
     String key = SpringDefaults.NEVER_REFRESHABLE;
     StringJoiner skipped = new StringJoiner(",");
     skipped.add(context.getEnvironment().getProperty(key, SpringDefaults.HIKARI));
-    for (BindingPoints.Prefixed each : bindings.prefixed) {
-      Object bean = beans.containsSingleton(each.name) ? beans.getBean(each.name) : null;
+    for (BindingPoints.Prefixed prefixed : bindings.prefixed) {
+      Object bean = beans.containsSingleton(prefixed.name) ? beans.getBean(prefixed.name) : null;
       if (bean != null) {
         // Spring Cloud 2021 knows only the names of classes.
-        skipped.add(each.name).add(targetOf(bean).getClass().getName());
-        if (!each.isFixed && change.touches(each.prefix)) {
-          initializeAgain(beans, each.name);
+        skipped.add(prefixed.name).add(targetOf(bean).getClass().getName());
+        if (!prefixed.isFixed && change.touches(prefixed.prefix)) {
+          initializeAgain(beans, prefixed.name);
         }
       }
     }
@@ -121,7 +121,8 @@ final class Rebinder {
       return owner != null
           && Stream.of(owner.getMethods())
               .anyMatch(
-                  each -> each.getParameterCount() == 1 && each.getName().equalsIgnoreCase(setter));
+                  method ->
+                      method.getParameterCount() == 1 && method.getName().equalsIgnoreCase(setter));
     }
 
     /**

@@ -50,7 +50,7 @@ public class RebinderAutoConfiguration {
       return ImportedItems.of(environment) != null
           || environment.getProperty("ssgovern.enabled", Boolean.class, true)
               && environment.getPropertySources().stream()
-                  .anyMatch(each -> each.getName().contains(CONFIG_SOURCE));
+                  .anyMatch(source -> source.getName().contains(CONFIG_SOURCE));
     }
   }
 }

@@ -86,14 +86,14 @@ final class RemovedProperties {
     String wanted = name.getElement(index, ConfigurationPropertyName.Form.UNIFORM);
     return Stream.of(bean.getPropertyDescriptors())
         .map(PropertyDescriptor::getName)
-        .filter(each -> each.replace("_", "").equalsIgnoreCase(wanted))
+        .filter(propertyName -> propertyName.replace("_", "").equalsIgnoreCase(wanted))
         .findAny()
         .orElse(null);
   }
 
   /** Returns the removed properties that a bean still has. */
   Set<String> kept(Environment environment) {
-    kept.removeIf(each -> isSet(each, environment));
+    kept.removeIf(key -> isSet(key, environment));
     return kept;
   }
 

@@ -24,7 +24,7 @@ public final class SecretFailureAnalyzer implements FailureAnalyzer, Ordered {
 
   @Override
   public FailureAnalysis analyze(Throwable failure) {
-    if (imports == null || imports.used.values().stream().noneMatch(each -> each.isSecret)) {
+    if (imports == null || imports.used.values().stream().noneMatch(item -> item.isSecret)) {
       return null;
     }
     StringBuilder causes = new StringBuilder();

@@ -27,7 +27,7 @@ final class Secrets {
 
   void add(Item.Document document) {
     sources.add(document.getName());
-    document.getSource().values().forEach(each -> add(String.valueOf(each)));
+    document.getSource().values().forEach(value -> add(String.valueOf(value)));
   }
 
   void add(String value) {
@@ -47,11 +47,11 @@ final class Secrets {
 
   String masked(String text) {
     String left = text;
-    for (String each : values) {
+    for (String secret : values) {
       left =
-          each.length() >= INSIDE_CHARS_MIN
-              ? left.replace(each, MASK)
-              : left.replaceAll("(?<![\\w.])" + Pattern.quote(each) + "(?![\\w.])", MASK);
+          secret.length() >= INSIDE_CHARS_MIN
+              ? left.replace(secret, MASK)
+              : left.replaceAll("(?<![\\w.])" + Pattern.quote(secret) + "(?![\\w.])", MASK);
     }
     return left;
   }

@@ -175,7 +175,7 @@ public final class DubboHook extends ServerHook
     if (value == null && LANE.equals(name)) {
       // A consumer without the starter sends only a tag, and tags have other uses too.
       String tag = request.getAttachment(TAG);
-      return follower.own.now().rules.lanes.stream().anyMatch(each -> each.name.equals(tag))
+      return follower.own.now().rules.lanes.stream().anyMatch(lane -> lane.name.equals(tag))
           ? tag
           : null;
     }
@@ -237,9 +237,9 @@ public final class DubboHook extends ServerHook
         .flatMap(provider -> provider.getStatedUrl().stream())
         .filter(RegisterStatedURL::isRegistered)
         .forEach(
-            each -> {
-              registries.getRegistry(each.getRegistryUrl()).unregister(each.getProviderUrl());
-              each.setRegistered(false);
+            stated -> {
+              registries.getRegistry(stated.getRegistryUrl()).unregister(stated.getProviderUrl());
+              stated.setRegistered(false);
             });
   }
 

@@ -138,8 +138,8 @@ public enum LibraryInternals {
 
   static List<String> missingIn(String root, String... members) {
     List<String> missing = new ArrayList<>();
-    for (String each : members) {
-      String[] words = each.split(" ");
+    for (String member : members) {
+      String[] words = member.split(" ");
       try {
         Class<?> type = ClassUtils.forName(root + words[0], null);
         Stream.of(words)
@@ -206,10 +206,10 @@ public enum LibraryInternals {
       return null;
     }
     Field inherited = open(type.getSuperclass(), name);
-    for (Field each : inherited == null ? type.getDeclaredFields() : new Field[0]) {
-      if (each.getName().equals(name)) {
-        ReflectionUtils.makeAccessible(each);
-        return each;
+    for (Field field : inherited == null ? type.getDeclaredFields() : new Field[0]) {
+      if (field.getName().equals(name)) {
+        ReflectionUtils.makeAccessible(field);
+        return field;
       }
     }
     return inherited;

@@ -21,14 +21,14 @@ public final class StaticFields {
         .anyMatch(
             setter ->
                 Stream.of(type.getMethods())
-                    .anyMatch(each -> each.getName().equalsIgnoreCase(setter)));
+                    .anyMatch(method -> method.getName().equalsIgnoreCase(setter)));
   }
 
   /** Remembers the static fields of a class, its base classes and its nested classes. */
   public void add(Class<?> type) {
-    for (Field each : variablesOf(type)) {
-      ReflectionUtils.makeAccessible(each);
-      values.put(each, ReflectionUtils.getField(each, null));
+    for (Field field : variablesOf(type)) {
+      ReflectionUtils.makeAccessible(field);
+      values.put(field, ReflectionUtils.getField(field, null));
     }
   }
 
@@ -43,7 +43,7 @@ public final class StaticFields {
       List<Class<?>> owners = new ArrayList<>(Arrays.asList(type.getDeclaredClasses()));
       owners.add(type);
       owners.forEach(
-          each -> ReflectionUtils.doWithFields(each, found::add, StaticFields::isVariable));
+          owner -> ReflectionUtils.doWithFields(owner, found::add, StaticFields::isVariable));
     } catch (LinkageError | IllegalStateException needsAnAbsentLibrary) {
       // Spring cannot bind such a class either.
       return found;

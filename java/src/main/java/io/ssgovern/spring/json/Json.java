@@ -157,7 +157,7 @@ public final class Json {
     Map<String, T> found = new LinkedHashMap<>();
     if (value instanceof Map) {
       ((Map<?, ?>) value)
-          .forEach((name, each) -> found.put((String) name, read.apply((Json) each)));
+          .forEach((name, element) -> found.put((String) name, read.apply((Json) element)));
     }
     return found;
   }

@@ -79,9 +79,9 @@ public final class Bulkhead implements Limiter {
   @Override
   public synchronized void configure(LimitRule next, double nowS) {
     rule = next;
-    for (Places each : byKey.values()) {
-      each.limit = bounded(each.limit);
-      serve(each);
+    for (Places places : byKey.values()) {
+      places.limit = bounded(places.limit);
+      serve(places);
     }
   }
 
@@ -95,7 +95,8 @@ public final class Bulkhead implements Limiter {
   /** Returns the running and waiting calls as a share of the limit, for a rule without a key. */
   public synchronized double load() {
     return byKey.values().stream()
-        .mapToDouble(each -> (each.inUse + each.queue.size()) / Math.max(1, Math.floor(each.limit)))
+        .mapToDouble(
+            places -> (places.inUse + places.queue.size()) / Math.max(1, Math.floor(places.limit)))
         .sum();
   }
 
@@ -109,7 +110,7 @@ public final class Bulkhead implements Limiter {
 
   private Places add(String key, double nowS) {
     if (byKey.size() >= sweepAt) {
-      byKey.values().removeIf(each -> each.inUse == 0 && each.queue.isEmpty());
+      byKey.values().removeIf(places -> places.inUse == 0 && places.queue.isEmpty());
       // The other keys have calls in flight, and must not cause a scan for every new key.
       sweepAt = Math.max(Recent.KEYS_MAX, 2 * byKey.size());
     }

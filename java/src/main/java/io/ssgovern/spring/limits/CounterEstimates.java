@@ -41,9 +41,9 @@ final class CounterEstimates {
 
   void configure(LimitRule rule) {
     bucket = new Bucket(rule);
-    for (Estimate each : known.values()) {
-      each.used = Math.min(each.used, bucket.capacity);
-      each.usedAlone = Math.min(each.usedAlone, bucket.capacity);
+    for (Estimate estimate : known.values()) {
+      estimate.used = Math.min(estimate.used, bucket.capacity);
+      estimate.usedAlone = Math.min(estimate.usedAlone, bucket.capacity);
     }
   }
 

@@ -72,7 +72,7 @@ public final class RateLimiter implements Limiter {
                   ? nowS + Math.min((dueS - nowS) / old.intervalS, next.burst) * next.intervalS
                   : Double.NEGATIVE_INFINITY;
       change(keyless, rescale);
-      byKey.values().forEach(each -> change(each, rescale));
+      byKey.values().forEach(state -> change(state, rescale));
     }
     pace = next;
   }

@@ -161,7 +161,7 @@ public final class SharedLimits {
     double sentS;
     synchronized (this) {
       sentS = runtime.nowS();
-      active.values().removeIf(each -> !each.isActive);
+      active.values().removeIf(limiter -> !limiter.isActive);
       isReporting = !active.isEmpty();
       if (!isReporting) {
         return;
@@ -264,7 +264,7 @@ public final class SharedLimits {
       batch = new ArrayList<>(unsent);
       unsent.clear();
     }
-    List<Object> takes = batch.stream().map(each -> each.request).collect(Collectors.toList());
+    List<Object> takes = batch.stream().map(take -> take.request).collect(Collectors.toList());
     Json answer = request(Collections.emptyList(), takes);
     List<Json> decisions = listed(answer, "decisions");
     synchronized (this) {
@@ -275,7 +275,7 @@ public final class SharedLimits {
       double patienceS = unsent.isEmpty() ? Double.POSITIVE_INFINITY : SILENT_S;
       silentFromS = answer == null ? Double.NEGATIVE_INFINITY : nowS + patienceS;
       if (answer == null) {
-        unsent.forEach(each -> decide(each, each.alone));
+        unsent.forEach(take -> decide(take, take.alone));
         unsent.clear();
         // Without a pause, every call would send an empty request to a node that is down.
         pausedUntilS = Math.max(pausedUntilS, nowS + REPORT_S);
@@ -319,6 +319,6 @@ public final class SharedLimits {
   }
 
   private static List<Json> listed(Json answer, String name) {
-    return answer == null ? Collections.emptyList() : answer.get(name).list(each -> each);
+    return answer == null ? Collections.emptyList() : answer.get(name).list(json -> json);
   }
 }

@@ -69,7 +69,7 @@ public final class KafkaLanes extends MessageHook {
     } else if (bean instanceof KafkaListenerEndpointRegistry) {
       ((KafkaListenerEndpointRegistry) bean)
           .getListenerContainers()
-          .forEach(each -> hook(each, name));
+          .forEach(container -> hook(container, name));
     } else if (bean instanceof AbstractKafkaListenerContainerFactory
         || bean instanceof AbstractMessageListenerContainer) {
       intercept(bean, "recordInterceptor", RecordInterceptor.class, NO_RECORD_INTERCEPTOR);
@@ -91,9 +91,9 @@ public final class KafkaLanes extends MessageHook {
     if ("intercept".equals(method)) {
       Object given = call.getArguments()[0];
       List<Map<String, byte[]>> records = new ArrayList<>();
-      for (Object each :
+      for (Object record :
           given instanceof Iterable ? (Iterable<?>) given : Collections.singleton(given)) {
-        records.add(mapOf(((ConsumerRecord<?, ?>) each).headers()));
+        records.add(mapOf(((ConsumerRecord<?, ?>) record).headers()));
       }
       CallContextHolder.swap(headers.toReceive(records));
     }
@@ -133,7 +133,7 @@ public final class KafkaLanes extends MessageHook {
 
   private static Map<String, byte[]> mapOf(Headers all) {
     Map<String, byte[]> found = new LinkedHashMap<>();
-    all.forEach(each -> found.put(each.key(), each.value()));
+    all.forEach(header -> found.put(header.key(), header.value()));
     return found;
   }
 

@@ -59,7 +59,7 @@ final class MessageHeaders {
       return contextOf(messages.get(0));
     }
     String[] lanes =
-        messages.stream().map(each -> contextOf(each).lane).distinct().toArray(String[]::new);
+        messages.stream().map(message -> contextOf(message).lane).distinct().toArray(String[]::new);
     if (lanes.length > 1 && !hasWarned.getAndSet(true)) {
       MessageHook.LOG.warn(
           "a batch with messages of several lanes runs in no lane: handle each message inside"
@@ -84,8 +84,8 @@ final class MessageHeaders {
 
   private static String text(Map<String, ?> headers, String name) {
     Object value = null;
-    for (Map.Entry<String, ?> each : headers.entrySet()) {
-      value = name.equalsIgnoreCase(each.getKey()) ? each.getValue() : value;
+    for (Map.Entry<String, ?> header : headers.entrySet()) {
+      value = name.equalsIgnoreCase(header.getKey()) ? header.getValue() : value;
     }
     // AMQP's library gives a long text as an object of its own class.
     return value instanceof byte[]

@@ -62,7 +62,7 @@ public final class RabbitLanes extends MessageHook {
     } else if (bean instanceof RabbitListenerEndpointRegistry) {
       ((RabbitListenerEndpointRegistry) bean)
           .getListenerContainers()
-          .forEach(each -> hook(each, name));
+          .forEach(container -> hook(container, name));
     } else if (bean instanceof AbstractRabbitListenerContainerFactory) {
       prepend(bean, "adviceChain", Advice[].class, receiving);
       prepend(bean, REPLY_PROCESSORS, MessagePostProcessor[].class, sending);
@@ -98,8 +98,8 @@ public final class RabbitLanes extends MessageHook {
     }
     Object given = call.getArguments()[1];
     List<Map<String, Object>> messages = new ArrayList<>();
-    for (Object each : given instanceof List ? (List<?>) given : Collections.singleton(given)) {
-      messages.add(((Message) each).getMessageProperties().getHeaders());
+    for (Object element : given instanceof List ? (List<?>) given : Collections.singleton(given)) {
+      messages.add(((Message) element).getMessageProperties().getHeaders());
     }
     CallContext before = CallContextHolder.swap(headers.toReceive(messages));
     try {

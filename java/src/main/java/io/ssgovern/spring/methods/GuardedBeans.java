@@ -53,7 +53,8 @@ public final class GuardedBeans implements SmartInitializingSingleton {
   @Override
   public void afterSingletonsInstantiated() {
     for (String name : beans.getBeanNamesForType(Object.class)) {
-      annotationsOf(name).forEach((method, each) -> adopt(name, new GuardedMethod(method, each)));
+      annotationsOf(name)
+          .forEach((method, annotation) -> adopt(name, new GuardedMethod(method, annotation)));
     }
     if (isOn) {
       beans.getBeanProvider(Follower.class).ifAvailable(this::addKeys);
@@ -63,11 +64,12 @@ public final class GuardedBeans implements SmartInitializingSingleton {
   /** A report cannot be taken back, so this runs once all arguments are known. */
   private void addKeys(Follower follower) {
     LimitKeyBeans.addTo(follower.keys, beans);
-    follower.listen(target -> {
-      if (target.rules.limits.stream().anyMatch(limit -> !limit.keyNames.isEmpty())) {
-        follower.subscriptions().forEach(service -> reportMissingKeys(follower, service));
-      }
-    });
+    follower.listen(
+        target -> {
+          if (target.rules.limits.stream().anyMatch(limit -> !limit.keyNames.isEmpty())) {
+            follower.subscriptions().forEach(service -> reportMissingKeys(follower, service));
+          }
+        });
   }
 
   private static void reportMissingKeys(Follower follower, Subscription service) {

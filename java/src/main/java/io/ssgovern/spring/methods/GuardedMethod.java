@@ -75,11 +75,12 @@ final class GuardedMethod {
 
   /** Returns one call as rules see it. Its arguments are read only for a limit with a key. */
   Facts.Message messageFor(Object[] arguments) {
-    return message.withArguments(() -> {
-      Map<String, Object> values = new HashMap<>();
-      positions.forEach((key, index) -> values.put(key, arguments[index]));
-      return values;
-    });
+    return message.withArguments(
+        () -> {
+          Map<String, Object> values = new HashMap<>();
+          positions.forEach((key, index) -> values.put(key, arguments[index]));
+          return values;
+        });
   }
 
   /** Returns the type of the result, or of each of its elements. */
@@ -105,7 +106,7 @@ final class GuardedMethod {
         || error instanceof InterruptedException
         || error instanceof CancellationException) {
       call.end();
-    } else if (Arrays.stream(failures).noneMatch(each -> each.isInstance(error))) {
+    } else if (Arrays.stream(failures).noneMatch(failure -> failure.isInstance(error))) {
       call.end(400, null);
     } else {
       // Drivers have classes of their own, such as RedisCommandTimeoutException.

@@ -61,12 +61,13 @@ final class MethodGuards implements MethodInterceptor {
         subscription
             .whenReady()
             .thenMany(
-                Flux.deferContextual(view ->
-                    callReactive(
-                        method,
-                        subscription,
-                        invocation,
-                        CallContextHolder.context(view, ofThread))));
+                Flux.deferContextual(
+                    view ->
+                        callReactive(
+                            method,
+                            subscription,
+                            invocation,
+                            CallContextHolder.context(view, ofThread))));
     if (method.shape == Shape.FLUX) {
       return results;
     }
@@ -120,16 +121,17 @@ final class MethodGuards implements MethodInterceptor {
         .thenMany(
             Flux.defer(
                 () -> CallContextHolder.within(context, () -> run(method, call, invocation))))
-        .doOnNext(each -> hasAnswered.set(true))
+        .doOnNext(value -> hasAnswered.set(true))
         .doOnComplete(() -> call.end(200, null))
         .doOnError(error -> method.end(call, error))
-        .doOnCancel(() -> {
-          // Otherwise a breaker would never close for callers that read only a first element.
-          if (hasAnswered.get()) {
-            call.end(200, null);
-          }
-          call.end();
-        });
+        .doOnCancel(
+            () -> {
+              // Otherwise a breaker would never close for callers that read only a first element.
+              if (hasAnswered.get()) {
+                call.end(200, null);
+              }
+              call.end();
+            });
   }
 
   private Flux<Object> run(GuardedMethod method, GuardedCall call, MethodInvocation invocation) {
@@ -189,8 +191,8 @@ final class MethodGuards implements MethodInterceptor {
     boolean isProxy = type == null || Proxy.isProxyClass(type);
     return methods.computeIfAbsent(
         isProxy ? called : AopUtils.getMostSpecificMethod(called, type),
-        each ->
+        specific ->
             new GuardedMethod(
-                each, AnnotatedElementUtils.findMergedAnnotation(each, Guarded.class)));
+                specific, AnnotatedElementUtils.findMergedAnnotation(specific, Guarded.class)));
   }
 }

@@ -51,10 +51,10 @@ public final class Address {
     if (!isProxied(server)) {
       try {
         InetAddress[] all = resolver.resolve(server.getHost());
-        for (InetAddress each : all) {
+        for (InetAddress address : all) {
           // The family that the JVM does not prefer is often unreachable.
-          if (each.getClass() == all[0].getClass()) {
-            found.add(new Address(server, each));
+          if (address.getClass() == all[0].getClass()) {
+            found.add(new Address(server, address));
           }
         }
       } catch (UnknownHostException reportedByTheRequest) {

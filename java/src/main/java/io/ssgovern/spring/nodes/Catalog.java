@@ -34,7 +34,7 @@ final class Catalog {
       do {
         String query = "group=" + Facts.quote(group, "") + "&page_token=" + Facts.quote(token, "");
         Json page = nodes.send("GET", "services?" + query, null, null, Duration.ZERO);
-        found.addAll(page.get("services").list(each -> each.text("service")));
+        found.addAll(page.get("services").list(service -> service.text("service")));
         token = page.text("next_page_token");
       } while (!token.isEmpty());
       if (!found.equals(names)) {

@@ -11,7 +11,7 @@ final class Deltas {
 
   /** Returns null if {@code sent} is a delta on another list than {@code last}. */
   static Json whole(Json last, Json sent) {
-    Map<String, Json> whole = sent.map(each -> each);
+    Map<String, Json> whole = sent.map(json -> json);
     whole.remove("since");
     whole.remove("removed");
     if (sent.text("since").isEmpty()) {
@@ -20,9 +20,13 @@ final class Deltas {
       return null;
     }
     Map<String, Json> instances = new TreeMap<>(Deltas::compareCodePoints);
-    last.get("instances").list(each -> each).forEach(each -> instances.put(each.text("id"), each));
+    last.get("instances")
+        .list(json -> json)
+        .forEach(instance -> instances.put(instance.text("id"), instance));
     sent.get("removed").list(Json::text).forEach(instances::remove);
-    sent.get("instances").list(each -> each).forEach(each -> instances.put(each.text("id"), each));
+    sent.get("instances")
+        .list(json -> json)
+        .forEach(instance -> instances.put(instance.text("id"), instance));
     whole.put("instances", new Json(new ArrayList<>(instances.values())));
     return new Json(whole);
   }

@@ -91,7 +91,7 @@ public final class Features {
     if (!noted.add(kind + detail + name)) {
       return false;
     }
-    long named = words.stream().filter(each -> each.startsWith(kind)).count();
+    long named = words.stream().filter(word -> word.startsWith(kind)).count();
     if (named <= NAMES_MAX) {
       add(kind + detail + (named < NAMES_MAX && name.length() <= NAME_CHARS_MAX ? name : "*"));
     }

@@ -109,13 +109,13 @@ public final class Follower implements AutoCloseable {
    */
   public void listen(Consumer<Target> listener) {
     listeners.add(listener);
-    followed.values().forEach(each -> listener.accept(each.target));
+    followed.values().forEach(subscription -> listener.accept(subscription.target));
   }
 
   /** Returns the ids of the limits and breakers that this process has begun to apply. */
   public Set<String> enforcedRules() {
     Set<String> ids = new HashSet<>();
-    followed.values().forEach(each -> ids.addAll(each.enforcedRules()));
+    followed.values().forEach(subscription -> ids.addAll(subscription.enforcedRules()));
     return ids;
   }
 
@@ -133,7 +133,7 @@ public final class Follower implements AutoCloseable {
   public Samples endInterval(long timeMs, double periodS) {
     Samples samples = new Samples();
     Map<Kind, Integer> standing = new HashMap<>();
-    followed.values().forEach(each -> each.report(timeMs, samples, standing));
+    followed.values().forEach(subscription -> subscription.report(timeMs, samples, standing));
     recorder.endInterval(timeMs, periodS, standing, samples);
     return samples;
   }
@@ -148,7 +148,7 @@ public final class Follower implements AutoCloseable {
   }
 
   void onRulesChanged(Subscription service) {
-    listeners.forEach(each -> each.accept(service.target));
+    listeners.forEach(listener -> listener.accept(service.target));
   }
 
   /**
@@ -177,9 +177,12 @@ public final class Follower implements AutoCloseable {
   /** Returns a value that changes with the available instances of the followed services. */
   public Set<Object> available() {
     Set<Object> found = new HashSet<>();
-    for (Subscription each : followed.values()) {
-      for (Target.Instance one : Target.only(each.target.instances, any -> any.healthy)) {
-        found.add(Arrays.asList(each.service, one.id, one.host, one.port, one.labels));
+    for (Subscription subscription : followed.values()) {
+      for (Target.Instance instance :
+          Target.only(subscription.target.instances, any -> any.healthy)) {
+        found.add(
+            Arrays.asList(
+                subscription.service, instance.id, instance.host, instance.port, instance.labels));
       }
     }
     return found;
@@ -259,24 +262,24 @@ public final class Follower implements AutoCloseable {
 
   private void respell(List<Subscription> services) {
     List<String> names = null;
-    for (Subscription each : services) {
-      Subscription known = each.respelled;
-      if (each.isOwn || each.hadInstances || known != null && known.hadInstances) {
+    for (Subscription subscription : services) {
+      Subscription known = subscription.respelled;
+      if (subscription.isOwn || subscription.hadInstances || known != null && known.hadInstances) {
         continue;
       }
       names = names == null ? names() : names;
       String other =
-          names.contains(each.service)
-              ? each.service
+          names.contains(subscription.service)
+              ? subscription.service
               : names.stream()
-                  .filter(each.service::equalsIgnoreCase)
+                  .filter(subscription.service::equalsIgnoreCase)
                   .findFirst()
-                  .orElse(each.service.toLowerCase(Locale.ROOT));
-      if (other.equals(each.service) || followed.size() >= SERVICES_MAX) {
-        each.ready.complete(null);
+                  .orElse(subscription.service.toLowerCase(Locale.ROOT));
+      if (other.equals(subscription.service) || followed.size() >= SERVICES_MAX) {
+        subscription.ready.complete(null);
       } else {
-        each.respelled = follow(other);
-        each.respelled.ready.thenRun(() -> each.ready.complete(null));
+        subscription.respelled = follow(other);
+        subscription.respelled.ready.thenRun(() -> subscription.ready.complete(null));
       }
     }
   }
@@ -287,17 +290,17 @@ public final class Follower implements AutoCloseable {
       return null;
     }
     List<Object> asked = new ArrayList<>();
-    for (Subscription each : followed.values()) {
+    for (Subscription subscription : followed.values()) {
       asked.add(
           Json.object(
               "service",
-              each.service,
+              subscription.service,
               "own",
-              each.isOwn,
+              subscription.isOwn,
               "applied",
-              each.tag,
+              subscription.tag,
               "fault",
-              each.fault));
+              subscription.fault));
     }
     Map<String, Object> body = Json.object("name", name(), "host", host);
     body.put("labels", caller.labels);
@@ -313,7 +316,7 @@ public final class Follower implements AutoCloseable {
 
   void onAnswer(Json answer) {
     isCutOff = false;
-    answer.get("services").list(each -> each).forEach(this::apply);
+    answer.get("services").list(json -> json).forEach(this::apply);
     setObstacle("");
   }
 
@@ -372,7 +375,7 @@ public final class Follower implements AutoCloseable {
     poll.stop();
     timer.shutdownNow();
     threads.shutdownNow();
-    followed.values().forEach(each -> each.ready.complete(null));
+    followed.values().forEach(subscription -> subscription.ready.complete(null));
     if (!isCutOff) {
       poll.leave();
     }

@@ -58,7 +58,8 @@ public final class HttpProbes {
     List<Target.Instance> found =
         Target.only(
             callee.instances(),
-            each -> "instance".equals(rule.level) ? each.id.equals(circuit.key) : each.healthy);
+            instance ->
+                "instance".equals(rule.level) ? instance.id.equals(circuit.key) : instance.healthy);
     boolean isWell =
         !found.isEmpty()
             && responds(found.get((int) (runtime.random() * found.size())), rule.probeHttp);

@@ -260,9 +260,9 @@ public final class Nodes {
     List<URI> shuffled = new ArrayList<>(servers);
     Collections.shuffle(shuffled);
     for (URI server : shuffled) {
-      for (Address each : Address.of(server, resolver)) {
-        if (!excluded.contains(each)) {
-          return each;
+      for (Address address : Address.of(server, resolver)) {
+        if (!excluded.contains(address)) {
+          return address;
         }
       }
     }

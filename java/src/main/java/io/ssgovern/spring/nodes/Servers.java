@@ -55,14 +55,14 @@ public final class Servers {
     } else if (Facts.present(settings.tlsCa()) != null) {
       tlsOrigin = "ssgovern.tls-ca";
       authority = settings.tlsCa();
-    } else if (names.stream().allMatch(each -> each.trim().matches("(?i)http://.*"))) {
+    } else if (names.stream().allMatch(name -> name.trim().matches("(?i)http://.*"))) {
       tlsOrigin = "";
       authority = "";
     } else {
       authority = environment.getProperty(CA_VARIABLE, "");
       tlsOrigin = authority.isEmpty() ? otherTlsVariable(environment) : CA_VARIABLE;
     }
-    urls = names.stream().map(each -> parse(each.trim())).collect(Collectors.toList());
+    urls = names.stream().map(name -> parse(name.trim())).collect(Collectors.toList());
   }
 
   /** Returns what to check if a node has never answered. */

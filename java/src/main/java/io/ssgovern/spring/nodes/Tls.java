@@ -36,8 +36,9 @@ public final class Tls {
     try (InputStream pem = ResourceUtils.getURL(location).openStream()) {
       KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
       store.load(null, null);
-      for (Certificate each : CertificateFactory.getInstance("X.509").generateCertificates(pem)) {
-        store.setCertificateEntry("ca" + store.size(), each);
+      for (Certificate certificate :
+          CertificateFactory.getInstance("X.509").generateCertificates(pem)) {
+        store.setCertificateEntry("ca" + store.size(), certificate);
       }
       if (store.size() == 0) {
         throw new CertificateException("it holds no certificate");

@@ -19,9 +19,9 @@ final class CallSamples {
   /** Adds to the samples of the rules' state. */
   void add(Map<Kind, Histogram> calls, double periodS, Samples samples) {
     calls.forEach(
-        (kind, each) -> {
+        (kind, counts) -> {
           boolean isServed = kind.part == Kind.Part.SERVED;
-          double rate = each.calls() / periodS;
+          double rate = counts.calls() / periodS;
           if (kind.statusClass == Kind.REFUSED || kind.isTurnedAway()) {
             String at = isServed ? "callee" : "caller";
             String callee = isServed ? service : kind.peer;
@@ -30,11 +30,11 @@ final class CallSamples {
             samples.add("process.calls.retried", rate, "service", kind.peer);
           } else if (isServed) {
             // By Little's law, this is the mean number of calls in flight.
-            samples.add("process.calls.in_flight", each.totalS() / periodS);
+            samples.add("process.calls.in_flight", counts.totalS() / periodS);
           }
         });
-    quietS.values().removeIf(each -> each >= ZEROS_S);
-    quietS.replaceAll((key, each) -> each + periodS);
+    quietS.values().removeIf(seconds -> seconds >= ZEROS_S);
+    quietS.replaceAll((key, seconds) -> seconds + periodS);
     samples.values.keySet().forEach(key -> quietS.put(key, 0.0));
     quietS.keySet().forEach(key -> samples.values.putIfAbsent(key, 0.0));
   }

@@ -47,9 +47,9 @@ final class Counts {
     }
     Map<Kind, Double> found = new HashMap<>();
     drained.forEach(
-        (kind, each) -> {
-          if (each.calls() >= SLOW_CALLS_MIN) {
-            found.put(kind, SLOW_FACTOR * each.quantileS(0.99));
+        (kind, histogram) -> {
+          if (histogram.calls() >= SLOW_CALLS_MIN) {
+            found.put(kind, SLOW_FACTOR * histogram.quantileS(0.99));
           }
         });
     slowS = found;

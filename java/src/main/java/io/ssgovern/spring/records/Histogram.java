@@ -41,7 +41,7 @@ final class Histogram {
   }
 
   void add(Histogram other) {
-    IntStream.range(0, other.size).forEach(each -> add(other.cells[each], other.counts[each]));
+    IntStream.range(0, other.size).forEach(index -> add(other.cells[index], other.counts[index]));
   }
 
   long calls() {
@@ -49,7 +49,9 @@ final class Histogram {
   }
 
   double totalS() {
-    return IntStream.range(0, size).mapToDouble(each -> middleS(cells[each]) * counts[each]).sum();
+    return IntStream.range(0, size)
+        .mapToDouble(index -> middleS(cells[index]) * counts[index])
+        .sum();
   }
 
   /** Returns infinity if there is no call. */

@@ -122,7 +122,7 @@ public final class Lines {
 
   /** Servers log either an exception or one of its causes. */
   void noteOrigin(Throwable thrown, Trace span, String lane) {
-    causesOf(thrown).forEach(each -> raised.put(each, new Origin(span, lane)));
+    causesOf(thrown).forEach(cause -> raised.put(cause, new Origin(span, lane)));
   }
 
   /** Each cause gets an equal part of the room, so that the root cause is never cut off. */

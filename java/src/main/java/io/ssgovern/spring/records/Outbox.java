@@ -109,7 +109,9 @@ public final class Outbox {
 
   /** Drops the reports that were first sent at or before a time. */
   public void abandonOlder(double thanS) {
-    inDoubt().stream().filter(each -> inDoubt.get(each).sentS <= thanS).forEach(this::abandon);
+    inDoubt().stream()
+        .filter(collector -> inDoubt.get(collector).sentS <= thanS)
+        .forEach(this::abandon);
   }
 
   void addCalls(long timeMs, Map<Kind, Histogram> histograms) {
@@ -121,8 +123,8 @@ public final class Outbox {
     intervals.add(added);
     while (intervals.size() > 1
         && (intervals.size() > INTERVALS_MAX
-            || sum(each -> each.cells) > CELLS_MAX
-            || sum(each -> each.histograms.size()) > KINDS_MAX)) {
+            || sum(interval -> interval.cells) > CELLS_MAX
+            || sum(interval -> interval.histograms.size()) > KINDS_MAX)) {
       int later = 1;
       for (int index = 2; index < intervals.size(); index++) {
         later = widthUpTo(index) < widthUpTo(later) ? index : later;
@@ -174,10 +176,10 @@ public final class Outbox {
       Interval interval = intervals.remove(0);
       cells += interval.cells;
       interval.histograms.forEach(
-          (kind, each) -> {
-            Proto calls = each.writeTo(kind.encoded().number(1, interval.timeMs));
+          (kind, histogram) -> {
+            Proto calls = histogram.writeTo(kind.encoded().number(1, interval.timeMs));
             report.fields.message(kind.part.field, calls);
-            report.items.merge("calls", callsIn(kind, each), Long::sum);
+            report.items.merge("calls", callsIn(kind, histogram), Long::sum);
           });
     }
     for (Backlog backlog : backlogs) {

@@ -139,7 +139,7 @@ public final class Recorder {
     standing.forEach(
         (kind, count) -> {
           if (kind.part == Kind.Part.EJECTED
-              || drained.keySet().stream().noneMatch(each -> each.endsAttemptsOf(kind))) {
+              || drained.keySet().stream().noneMatch(other -> other.endsAttemptsOf(kind))) {
             drained.computeIfAbsent(kind, any -> new Histogram()).add(0, count);
           }
         });
@@ -150,7 +150,7 @@ public final class Recorder {
 
   /** Queues the samples of one moment. */
   public void addSamples(long timeMs, Samples samples) {
-    samples.encoded().forEach(each -> outbox.samples.add(12, each.number(1, timeMs)));
+    samples.encoded().forEach(sample -> outbox.samples.add(12, sample.number(1, timeMs)));
   }
 
   /** Queues what a rule has decided. {@code callee} is empty for a rule of this service. */

@@ -37,8 +37,8 @@ public final class Discovery implements DiscoveryClient {
     Subscription subscription = follower.follow(service);
     subscription.awaitReady();
     return subscription.now().instances.stream()
-        .filter(each -> each.healthy)
-        .map(each -> new Endpoint(service, each, Collections.emptyMap()))
+        .filter(instance -> instance.healthy)
+        .map(instance -> new Endpoint(service, instance, Collections.emptyMap()))
         .collect(Collectors.toList());
   }
 
@@ -80,7 +80,7 @@ public final class Discovery implements DiscoveryClient {
     public Flux<String> getServices() {
       return Mono.fromSupplier(blocking::getServices)
           .subscribeOn(Schedulers.boundedElastic())
-          .flatMapIterable(each -> each);
+          .flatMapIterable(instances -> instances);
     }
   }
 }

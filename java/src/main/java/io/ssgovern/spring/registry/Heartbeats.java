@@ -46,7 +46,7 @@ public final class Heartbeats implements ApplicationListener<ApplicationReadyEve
   private void beat() {
     try {
       if (context.containsBean(Libraries.LOCATOR) || context.containsBean(ADMIN)) {
-        follower.names().forEach(each -> follower.follow(each).awaitReady());
+        follower.names().forEach(name -> follower.follow(name).awaitReady());
       }
     } catch (RuntimeException e) {
       LOG.warn("cannot follow every service: " + e.getMessage());

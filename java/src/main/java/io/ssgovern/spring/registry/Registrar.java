@@ -396,7 +396,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     if (drained.flag("applied")) {
       LOG.info("drained: " + (int) drained.number("subscribers") + " callers have confirmed");
     } else {
-      List<String> late = drained.get("lacking").list(each -> each.text("client_name"));
+      List<String> late = drained.get("lacking").list(subscriber -> subscriber.text("client_name"));
       LOG.warn("stopping, although these callers have not confirmed the drain: " + late);
     }
     return drained.flag("applied");

@@ -85,7 +85,7 @@ final class Collectors {
       isDoubted = false;
       ask();
       asked.countDown();
-      boolean isFound = all.stream().anyMatch(each -> each.isAvailable);
+      boolean isFound = all.stream().anyMatch(collector -> collector.isAvailable);
       pauseS = isFound ? PAUSE_S_MIN : Math.min(1.5 * pauseS, PAUSE_S_MAX);
       leftS = isFound ? PAUSE_S_MAX : pauseS;
       isSettled = leftS == PAUSE_S_MAX;
@@ -98,8 +98,8 @@ final class Collectors {
     try {
       String path = "reporting/" + Facts.quote(follower.caller.name, "");
       Json answer = nodes.send("GET", path, null, null, Duration.ZERO);
-      List<Collector> found = answer.get("collectors").list(each -> read(each, answer.flag("tls")));
-      found.sort(Comparator.comparing(each -> UUID.nameUUIDFromBytes(salted(each.id))));
+      List<Collector> found = answer.get("collectors").list(json -> read(json, answer.flag("tls")));
+      found.sort(Comparator.comparing(collector -> UUID.nameUUIDFromBytes(salted(collector.id))));
       all = found;
       problem = "";
       tag = answer.text("tag");

@@ -71,9 +71,9 @@ final class Delivery {
   boolean deliver(byte[] sender, boolean isLast) {
     List<Collector> ready = ready(isLast);
     try {
-      for (Collector each : new ArrayList<>(ready)) {
-        if (outbox.inDoubt().contains(each.id) && !report(each, sender)) {
-          ready.remove(each);
+      for (Collector collector : new ArrayList<>(ready)) {
+        if (outbox.inDoubt().contains(collector.id) && !report(collector, sender)) {
+          ready.remove(collector);
         }
       }
       if (!ready.isEmpty()) {
@@ -98,18 +98,19 @@ final class Delivery {
 
   /** Sends running totals, which need no second attempt, from any thread. */
   void sendMetrics(Supplier<byte[]> request) throws IOException {
-    for (Collector each : ready(false)) {
-      post(each, "/v1/metrics", request);
+    for (Collector collector : ready(false)) {
+      post(collector, "/v1/metrics", request);
       return;
     }
   }
 
   private List<Collector> ready(boolean isLast) {
     List<Collector> ready = new ArrayList<>(collectors.all);
-    if (!isLast || ready.stream().anyMatch(each -> each.isAvailable)) {
-      ready.removeIf(each -> !each.isAvailable);
+    if (!isLast || ready.stream().anyMatch(collector -> collector.isAvailable)) {
+      ready.removeIf(collector -> !collector.isAvailable);
     }
-    ready.removeIf(each -> !isLast && paused.getOrDefault(each.id, new double[2])[1] > nowS());
+    ready.removeIf(
+        collector -> !isLast && paused.getOrDefault(collector.id, new double[2])[1] > nowS());
     return ready;
   }
 

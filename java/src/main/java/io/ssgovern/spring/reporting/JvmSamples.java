@@ -19,13 +19,13 @@ final class JvmSamples {
   private JvmSamples() {}
 
   static void addTo(Samples samples) {
-    ManagementFactory.getMemoryPoolMXBeans().forEach(each -> addPool(samples, each));
-    for (GarbageCollectorMXBean each : ManagementFactory.getGarbageCollectorMXBeans()) {
+    ManagementFactory.getMemoryPoolMXBeans().forEach(pool -> addPool(samples, pool));
+    for (GarbageCollectorMXBean collector : ManagementFactory.getGarbageCollectorMXBeans()) {
       // ZGC and Shenandoah also report their cycles, during which the program runs.
-      String action = each.getName().endsWith("Cycles") ? "end of GC cycle" : "pause";
-      String[] labels = {"jvm.gc.action", action, "jvm.gc.name", each.getName()};
-      samples.addTotal("jvm.gc.duration.sum", each.getCollectionTime() / 1000.0, labels);
-      samples.addTotal("jvm.gc.duration.count", each.getCollectionCount(), labels);
+      String action = collector.getName().endsWith("Cycles") ? "end of GC cycle" : "pause";
+      String[] labels = {"jvm.gc.action", action, "jvm.gc.name", collector.getName()};
+      samples.addTotal("jvm.gc.duration.sum", collector.getCollectionTime() / 1000.0, labels);
+      samples.addTotal("jvm.gc.duration.count", collector.getCollectionCount(), labels);
     }
     samples.add("jvm.thread.count", ManagementFactory.getThreadMXBean().getThreadCount());
     Object system = ManagementFactory.getOperatingSystemMXBean();

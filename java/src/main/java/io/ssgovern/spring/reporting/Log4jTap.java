@@ -51,10 +51,10 @@ final class Log4jTap extends AbstractAppender implements LogTap {
     if (!root.getAppenders().containsKey(getName())) {
       start();
       root.addAppender(this, null, null);
-      for (LoggerConfig each : settings.getLoggers().values()) {
+      for (LoggerConfig logger : settings.getLoggers().values()) {
         // A logger that reaches no appender has been silenced on purpose.
-        if (each != root && !each.isAdditive() && !each.getAppenders().isEmpty()) {
-          each.addAppender(this, null, null);
+        if (logger != root && !logger.isAdditive() && !logger.getAppenders().isEmpty()) {
+          logger.addAppender(this, null, null);
         }
       }
     }
@@ -67,7 +67,7 @@ final class Log4jTap extends AbstractAppender implements LogTap {
         .getConfiguration()
         .getLoggers()
         .values()
-        .forEach(each -> each.removeAppender(getName()));
+        .forEach(logger -> logger.removeAppender(getName()));
   }
 
   @Override

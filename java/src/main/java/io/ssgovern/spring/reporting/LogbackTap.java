@@ -42,10 +42,10 @@ final class LogbackTap extends UnsynchronizedAppenderBase<ILoggingEvent> impleme
     Logger root = logging.getLogger(Logger.ROOT_LOGGER_NAME);
     if (!root.isAttached(this)) {
       start();
-      for (Logger each : logging.getLoggerList()) {
+      for (Logger logger : logging.getLoggerList()) {
         // A logger that reaches no appender has been silenced on purpose.
-        if (each == root || !each.isAdditive() && each.iteratorForAppenders().hasNext()) {
-          each.addAppender(this);
+        if (logger == root || !logger.isAdditive() && logger.iteratorForAppenders().hasNext()) {
+          logger.addAppender(this);
         }
       }
     }
@@ -53,7 +53,7 @@ final class LogbackTap extends UnsynchronizedAppenderBase<ILoggingEvent> impleme
 
   @Override
   public void close() {
-    logging.getLoggerList().forEach(each -> each.detachAppender(this));
+    logging.getLoggerList().forEach(logger -> logger.detachAppender(this));
   }
 
   @Override

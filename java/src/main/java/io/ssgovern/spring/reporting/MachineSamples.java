@@ -63,9 +63,9 @@ final class MachineSamples {
     parts.addAll(Arrays.asList(this::load, this::processor, this::memory, this::fileSystems));
     parts.addAll(Arrays.asList(this::disks, this::network, this::containerProcessor));
     parts.addAll(Arrays.asList(this::containerMemory, this::residentMemory, this::pressure));
-    for (Part each : parts) {
+    for (Part part : parts) {
       try {
-        each.read();
+        part.read();
       } catch (IOException | IndexOutOfBoundsException | NumberFormatException e) {
         LogFactory.getLog(MachineSamples.class).trace("leaving out some samples: " + e);
       }
@@ -112,7 +112,7 @@ final class MachineSamples {
     }
     places.values().stream()
         .distinct()
-        .sorted(Comparator.comparing(String::length).thenComparing(each -> each))
+        .sorted(Comparator.comparing(String::length).thenComparing(path -> path))
         .limit(MOUNTS_MAX)
         .forEach(
             place -> {
@@ -125,7 +125,7 @@ final class MachineSamples {
 
   private void disks() throws IOException {
     List<String[]> rows = rows("proc/diskstats");
-    rows.removeIf(each -> each[2].matches(VIRTUAL_DISKS) || !has("sys/block/" + each[2]));
+    rows.removeIf(row -> row[2].matches(VIRTUAL_DISKS) || !has("sys/block/" + row[2]));
     growth("system.disk.io", SECTOR_BYTES * sum(rows, 5), nowS, "direction", "read");
     growth("system.disk.io", SECTOR_BYTES * sum(rows, 9), nowS, "direction", "write");
   }
@@ -133,7 +133,7 @@ final class MachineSamples {
   private void network() throws IOException {
     List<String[]> rows = rows("proc/net/dev");
     rows.subList(0, 2).clear();
-    rows.removeIf(each -> each[0].matches(VIRTUAL_LINKS));
+    rows.removeIf(row -> row[0].matches(VIRTUAL_LINKS));
     growth("system.network.io", sum(rows, 1), nowS, "direction", "receive");
     growth("system.network.io", sum(rows, 9), nowS, "direction", "transmit");
   }
@@ -222,7 +222,7 @@ final class MachineSamples {
   }
 
   private static double sum(List<String[]> rows, int column) {
-    return rows.stream().mapToDouble(each -> Double.parseDouble(each[column])).sum();
+    return rows.stream().mapToDouble(row -> Double.parseDouble(row[column])).sum();
   }
 
   private double entry(String file, String name) throws IOException {

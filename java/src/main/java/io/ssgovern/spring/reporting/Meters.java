@@ -63,9 +63,10 @@ final class Meters {
   /** Returns null if the application sends its meters by OTLP itself, or none can be read. */
   static Meters of(BeanFactory beans, Delivery delivery) {
     List<MeterRegistry> all = new ArrayList<>();
-    beans.getBeanProvider(MeterRegistry.class).forEach(each -> addLeaves(each, all));
+    beans.getBeanProvider(MeterRegistry.class).forEach(candidate -> addLeaves(candidate, all));
     addLeaves(Metrics.globalRegistry, all);
-    if (all.stream().anyMatch(each -> isNamed(each, "Otlp") || isNamed(each, "OpenTelemetry"))) {
+    if (all.stream()
+        .anyMatch(candidate -> isNamed(candidate, "Otlp") || isNamed(candidate, "OpenTelemetry"))) {
       LOG.info("not sending Micrometer's meters, because the application sends them by OTLP");
       return null;
     } else if (all.isEmpty()) {
@@ -73,7 +74,8 @@ final class Meters {
       all.add(new SimpleMeterRegistry());
       Metrics.addRegistry(all.get(0));
     }
-    all.removeIf(each -> each instanceof PushMeterRegistry || isNamed(each, "Statsd"));
+    all.removeIf(
+        candidate -> candidate instanceof PushMeterRegistry || isNamed(candidate, "Statsd"));
     if (all.isEmpty()) {
       LOG.warn(
           "not sending Micrometer's meters, because no registry keeps running totals: add a bean of"
@@ -89,7 +91,7 @@ final class Meters {
     }
     try {
       List<Meter> own = new ArrayList<>(registry.getMeters());
-      own.removeIf(each -> OF_FRAMEWORKS.matcher(each.getId().getName()).lookingAt());
+      own.removeIf(meter -> OF_FRAMEWORKS.matcher(meter.getId().getName()).lookingAt());
       if (own.size() > SERIES_MAX) {
         warnOnce("sending only " + SERIES_MAX + " of " + own.size() + " meters: use fewer tags");
         own.subList(SERIES_MAX, own.size()).clear();
@@ -111,11 +113,11 @@ final class Meters {
     resource.forEach((name, value) -> described.message(1, pair(name, value)));
     Proto scope = new Proto();
     long nowNs = 1_000_000 * System.currentTimeMillis();
-    for (Meter each : meters) {
+    for (Meter meter : meters) {
       try {
-        scope.message(2, metric(each, new Proto().fixed(2, startNs).fixed(3, nowNs)));
+        scope.message(2, metric(meter, new Proto().fixed(2, startNs).fixed(3, nowNs)));
       } catch (RuntimeException e) {
-        warnOnce("cannot read the meter " + each.getId().getName() + ": " + e);
+        warnOnce("cannot read the meter " + meter.getId().getName() + ": " + e);
       }
     }
     return new Proto().message(1, new Proto().message(1, described).message(2, scope)).toBytes();
@@ -165,9 +167,9 @@ final class Meters {
     // The buckets of other registries cover only the last minutes.
     if (isNamed(registry, "Prometheus") && all.histogramCounts().length > 0) {
       long below = 0;
-      for (CountAtBucket each : all.histogramCounts()) {
-        long upTo = Math.max(below, Math.min((long) each.count(), all.count()));
-        point.fixed(6, upTo - below).real(7, each.bucket() / scale);
+      for (CountAtBucket bucket : all.histogramCounts()) {
+        long upTo = Math.max(below, Math.min((long) bucket.count(), all.count()));
+        point.fixed(6, upTo - below).real(7, bucket.bucket() / scale);
         below = upTo;
       }
       point.fixed(6, all.count() - below);
@@ -192,7 +194,7 @@ final class Meters {
 
   private static void addLeaves(MeterRegistry registry, List<MeterRegistry> found) {
     if (registry instanceof CompositeMeterRegistry) {
-      ((CompositeMeterRegistry) registry).getRegistries().forEach(each -> addLeaves(each, found));
+      ((CompositeMeterRegistry) registry).getRegistries().forEach(child -> addLeaves(child, found));
     } else {
       found.add(registry);
     }

@@ -54,10 +54,10 @@ public final class Blake2b {
   /** Returns a digest of 16 bytes in hexadecimal digits. */
   public static String hex(String text, byte[] salt) {
     StringBuilder digits = new StringBuilder();
-    for (byte each : digest(text, 16, salt)) {
+    for (byte octet : digest(text, 16, salt)) {
       digits
-          .append(Character.forDigit(each >> 4 & 15, 16))
-          .append(Character.forDigit(each & 15, 16));
+          .append(Character.forDigit(octet >> 4 & 15, 16))
+          .append(Character.forDigit(octet & 15, 16));
     }
     return digits.toString();
   }

@@ -59,9 +59,9 @@ public final class BreakerRule {
     match = Matching.match(rule.get("match"));
     patternOf = Matching.matchedPattern(rule.get("match"));
     level = rule.text("level");
-    for (String each : rule.get("status").list(Json::text)) {
-      int first = Integer.parseInt(each.replace('x', '0'));
-      statuses.set(first, first + (each.endsWith("xx") ? 100 : 1));
+    for (String pattern : rule.get("status").list(Json::text)) {
+      int first = Integer.parseInt(pattern.replace('x', '0'));
+      statuses.set(first, first + (pattern.endsWith("xx") ? 100 : 1));
     }
     errors = rule.get("errors").list(Json::text);
     countsAnyMark = rule.flag("marked");

@@ -244,12 +244,12 @@ public final class Facts {
   /** Percent-encodes everything but letters, digits, {@code _.-~} and the safe characters. */
   public static String quote(String text, String safe) {
     StringBuilder quoted = new StringBuilder();
-    for (byte each : text.getBytes(StandardCharsets.UTF_8)) {
-      boolean isPlain = Character.isLetterOrDigit(each) || "_.-~".indexOf(each) >= 0;
-      if (isPlain || safe.indexOf(each) >= 0) {
-        quoted.append((char) each);
+    for (byte octet : text.getBytes(StandardCharsets.UTF_8)) {
+      boolean isPlain = Character.isLetterOrDigit(octet) || "_.-~".indexOf(octet) >= 0;
+      if (isPlain || safe.indexOf(octet) >= 0) {
+        quoted.append((char) octet);
       } else {
-        quoted.append(String.format("%%%02X", each));
+        quoted.append(String.format("%%%02X", octet));
       }
     }
     return quoted.toString();

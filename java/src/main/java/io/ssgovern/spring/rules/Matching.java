@@ -38,7 +38,7 @@ public final class Matching {
     match
         .get("values")
         .map(value -> value)
-        .forEach((key, each) -> tests.add(value(key, each.list(Json::text))));
+        .forEach((key, patterns) -> tests.add(value(key, patterns.list(Json::text))));
     for (List<Predicate<Facts>> choices :
         Arrays.asList(
             match.get("ip").list(Matching::network), match.get("any").list(Matching::match))) {
@@ -46,7 +46,7 @@ public final class Matching {
         tests.add(anyOf(choices));
       }
     }
-    match.get("none").list(Matching::match).forEach(each -> tests.add(each.negate()));
+    match.get("none").list(Matching::match).forEach(test -> tests.add(test.negate()));
     return allOf(tests);
   }
 
@@ -54,19 +54,19 @@ public final class Matching {
   static Function<Facts, String> matchedPattern(Json match) {
     List<Function<Facts, String>> readers = new ArrayList<>();
     for (String key : Arrays.asList("rpc", "path")) {
-      for (String each : match.get("values").get(key).list(Json::text)) {
-        Predicate<Facts> fits = value(key, Collections.singletonList(each));
-        readers.add(facts -> !each.startsWith("!") && fits.test(facts) ? each : null);
+      for (String pattern : match.get("values").get(key).list(Json::text)) {
+        Predicate<Facts> fits = value(key, Collections.singletonList(pattern));
+        readers.add(facts -> !pattern.startsWith("!") && fits.test(facts) ? pattern : null);
       }
     }
-    for (Json each : match.get("any").list(one -> one)) {
-      Predicate<Facts> fits = match(each);
-      Function<Facts, String> inner = matchedPattern(each);
+    for (Json alternative : match.get("any").list(json -> json)) {
+      Predicate<Facts> fits = match(alternative);
+      Function<Facts, String> inner = matchedPattern(alternative);
       readers.add(facts -> fits.test(facts) ? inner.apply(facts) : null);
     }
     return facts ->
         readers.stream()
-            .map(each -> each.apply(facts))
+            .map(reader -> reader.apply(facts))
             .filter(Objects::nonNull)
             .findFirst()
             .orElse(null);
@@ -92,23 +92,24 @@ public final class Matching {
   static Predicate<Map<String, String>> labels(Json conditions) {
     List<Predicate<Map<String, String>>> tests = new ArrayList<>();
     conditions
-        .map(each -> patterns(each))
+        .map(condition -> patterns(condition))
         .forEach((name, test) -> tests.add(labels -> test.test(labels.get(name))));
     return allOf(tests);
   }
 
   /** The predicate receives null for an absent value. */
   static Predicate<String> patterns(Json patterns) {
-    return listed(patterns.list(Json::text), each -> present(each, false));
+    return listed(patterns.list(Json::text), pattern -> present(pattern, false));
   }
 
   private static <T> Predicate<T> listed(
       List<String> patterns, Function<String, Predicate<T>> compile) {
     List<Predicate<T>> wanted = new ArrayList<>();
     List<Predicate<T>> unwanted = new ArrayList<>();
-    for (String each : patterns) {
-      boolean isNegated = each.startsWith("!");
-      (isNegated ? unwanted : wanted).add(compile.apply(isNegated ? each.substring(1) : each));
+    for (String pattern : patterns) {
+      boolean isNegated = pattern.startsWith("!");
+      (isNegated ? unwanted : wanted)
+          .add(compile.apply(isNegated ? pattern.substring(1) : pattern));
     }
     Predicate<T> allowed = anyOf(unwanted).negate();
     return wanted.isEmpty() ? allowed : anyOf(wanted).and(allowed);

@@ -117,7 +117,7 @@ public final class Rules {
       fault = rule.get("fault").isNull() ? null : new Fault(id, rule.get("fault"));
       String failing = fails(rule) ? id : "";
       Function<Json, Side> side =
-          each -> new Side(Matching.labels(each.get("to")), each.number("weight"), failing);
+          json -> new Side(Matching.labels(json.get("to")), json.number("weight"), failing);
       sides = rule.get("split").list(side);
       sticky = Facts.reader(rule.text("sticky"));
     }
@@ -219,10 +219,11 @@ public final class Rules {
   /** Returns the lane that a request enters at a service. Without random, shares are skipped. */
   public String laneEntered(String service, Facts facts, DoubleSupplier random) {
     for (Lane lane : lanes) {
-      for (Entrance each : lane.enter) {
-        if (each.at.test(Facts.present(service)) && each.match.test(facts)) {
-          if (each.share >= 1
-              || random != null && point(each.sticky, facts, lane.name, random) < each.share) {
+      for (Entrance entrance : lane.enter) {
+        if (entrance.at.test(Facts.present(service)) && entrance.match.test(facts)) {
+          if (entrance.share >= 1
+              || random != null
+                  && point(entrance.sticky, facts, lane.name, random) < entrance.share) {
             return lane.name;
           }
         }
@@ -234,31 +235,31 @@ public final class Rules {
   /** Returns the names of the fallbacks in these rules. */
   public Stream<String> fallbacks() {
     return Stream.concat(
-            switches.stream().map(each -> each.refusal),
-            breakers.stream().map(each -> each.refusal))
-        .map(each -> each.fallback)
-        .filter(each -> !each.isEmpty());
+            switches.stream().map(switchRule -> switchRule.refusal),
+            breakers.stream().map(breaker -> breaker.refusal))
+        .map(refusal -> refusal.fallback)
+        .filter(name -> !name.isEmpty());
   }
 
   /** Returns the first call rule that matches, or the defaults. */
   public Call plan(Facts facts) {
-    return first(calls, one -> one.match, facts, Call.DEFAULT);
+    return first(calls, call -> call.match, facts, Call.DEFAULT);
   }
 
   /** Returns the side of the first route that matches. */
   public Side side(Facts facts, DoubleSupplier random) {
-    Route route = first(routes, one -> one.match, facts, null);
+    Route route = first(routes, candidate -> candidate.match, facts, null);
     return route == null
         ? Side.ANYWHERE
-        : byWeight(route.sides, one -> one.weight, point(route.sticky, facts, "", random));
+        : byWeight(route.sides, side -> side.weight, point(route.sticky, facts, "", random));
   }
 
   /** Returns the first rule that matches a request. */
   public static <T> T first(
       List<T> rules, Function<T, Predicate<Facts>> match, Facts facts, T otherwise) {
-    for (T each : rules) {
-      if (match.apply(each).test(facts)) {
-        return each;
+    for (T rule : rules) {
+      if (match.apply(rule).test(facts)) {
+        return rule;
       }
     }
     return otherwise;
@@ -267,14 +268,14 @@ public final class Rules {
   /** Returns the item into whose share of the weights a point in [0, 1) falls. */
   public static <T> T byWeight(List<T> items, ToDoubleFunction<T> weight, double point) {
     double total = 0;
-    for (T each : items) {
-      total += weight.applyAsDouble(each);
+    for (T item : items) {
+      total += weight.applyAsDouble(item);
     }
     double sum = 0;
-    for (T each : items) {
-      sum += weight.applyAsDouble(each);
+    for (T item : items) {
+      sum += weight.applyAsDouble(item);
       if (point * total < sum) {
-        return each;
+        return item;
       }
     }
     return items.get(items.size() - 1);
@@ -288,7 +289,7 @@ public final class Rules {
 
   private <T> List<T> inForce(Json rules, Function<Json, T> read) {
     List<T> found = new ArrayList<>();
-    for (Json rule : rules.list(each -> each)) {
+    for (Json rule : rules.list(json -> json)) {
       long untilMs =
           rule.get("until_ms").isNull() ? Long.MAX_VALUE : (long) rule.number("until_ms");
       try {

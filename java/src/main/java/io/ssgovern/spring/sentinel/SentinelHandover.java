@@ -101,7 +101,7 @@ final class SentinelHandover
               ? null
               : internals.read(ClassUtils.resolveClassName(manager, null), "currentProperty");
       boolean hasRules = property != null && internals.read(property, "value") != null;
-      if (hasRules && filters.values().stream().noneMatch(each -> each.property == property)) {
+      if (hasRules && filters.values().stream().noneMatch(filter -> filter.property == property)) {
         LOG.warn(
             ClassUtils.getShortName(manager)
                 + " has a data source that the starter cannot filter. If it reads ss-govern's"
@@ -116,8 +116,8 @@ final class SentinelHandover
     if (text == null || !text.contains(MARK)) {
       return text;
     }
-    List<Json> kept = Json.parse(text).list(each -> each);
-    return kept.removeIf(each -> ids.contains(each.text(MARK))) ? Json.write(kept) : text;
+    List<Json> kept = Json.parse(text).list(json -> json);
+    return kept.removeIf(rule -> ids.contains(rule.text(MARK))) ? Json.write(kept) : text;
   }
 
   /** Stands in for the converter of one data source. */
@@ -196,7 +196,7 @@ final class SentinelHandover
   }
 
   private static Object call(Object target, String name, Object... arguments) {
-    Class<?>[] types = Stream.of(arguments).map(each -> Object.class).toArray(Class<?>[]::new);
+    Class<?>[] types = Stream.of(arguments).map(argument -> Object.class).toArray(Class<?>[]::new);
     // Through its interface, because the class of a converter may not be public.
     Method method =
         ClassUtils.getInterfaceMethodIfPossible(

@@ -77,10 +77,10 @@ final class SentinelLogin implements BeanPostProcessor {
     BeanWrapper factory = new BeanWrapperImpl(bean);
     Properties all = new Unprintable();
     all.putAll(client);
-    for (String each : SETTINGS) {
-      Object value = factory.isReadableProperty(each) ? factory.getPropertyValue(each) : null;
+    for (String setting : SETTINGS) {
+      Object value = factory.isReadableProperty(setting) ? factory.getPropertyValue(setting) : null;
       if (value != null && !"".equals(value)) {
-        all.put(each, value);
+        all.put(setting, value);
       }
     }
     Class<?> converter = factory.getPropertyType("converter");

@@ -80,7 +80,7 @@ public final class SentinelSetup {
     this.environment = environment;
     settings = Binder.get(environment).bindOrCreate("ssgovern", SsGovernProperties.class);
     servers = new Servers(settings, environment).urls;
-    hasTls = servers.stream().anyMatch(each -> "https".equalsIgnoreCase(each.getScheme()));
+    hasTls = servers.stream().anyMatch(server -> "https".equalsIgnoreCase(server.getScheme()));
     service = settings.service() == null ? text("spring.application.name") : settings.service();
     if (hasClass.test("com.alibaba.cloud.sentinel.SentinelProperties")
         && Binder.get(environment).bind(PREFIX + "enabled", Boolean.class).orElse(true)
@@ -162,8 +162,8 @@ public final class SentinelSetup {
     }
     List<String> explicit =
         Settings.namesUnder(environment, PREFIX + "datasource").stream()
-            .filter(each -> each.matches(".*[.]rule[-.]?type"))
-            .map(each -> text(each).toLowerCase(Locale.ROOT).replaceAll("[-_]", ""))
+            .filter(name -> name.matches(".*[.]rule[-.]?type"))
+            .map(name -> text(name).toLowerCase(Locale.ROOT).replaceAll("[-_]", ""))
             .collect(Collectors.toList());
     for (String[] type : TYPES) {
       boolean isOfGateway = type[0].startsWith("gw-");
@@ -217,7 +217,7 @@ public final class SentinelSetup {
   private void deriveHealth() {
     // Boot refuses to start if a health group names an indicator that is off.
     if (Settings.namesUnder(environment, "management.endpoint.health.group").stream()
-        .noneMatch(each -> text(each).matches(".*\\bsentinel\\b.*"))) {
+        .noneMatch(name -> text(name).matches(".*\\bsentinel\\b.*"))) {
       derived.put(HEALTH, "false");
     }
   }
@@ -232,13 +232,13 @@ public final class SentinelSetup {
     List<String> hosts = servers.stream().map(URI::getHost).collect(Collectors.toList());
     boolean isOfNodes =
         Stream.of(known.split(","))
-            .allMatch(each -> hosts.contains(each.trim().replaceAll(":\\d+$", "")));
+            .allMatch(address -> hosts.contains(address.trim().replaceAll(":\\d+$", "")));
     return isOfNodes ? known : addresses("", 8848);
   }
 
   private String addresses(String scheme, int port) {
     List<String> all = new ArrayList<>();
-    servers.forEach(each -> all.add(scheme + each.getHost() + ":" + port));
+    servers.forEach(server -> all.add(scheme + server.getHost() + ":" + port));
     // Sentinel sends all heartbeats to the first address.
     Collections.shuffle(all);
     return String.join(",", all);

@@ -31,8 +31,10 @@ public final class TokenFilter extends Filter<ILoggingEvent> {
     }
     Object logging = LoggerFactory.getILoggerFactory();
     if (logging instanceof LoggerContext) {
-      for (Logger each : ((LoggerContext) logging).getLoggerList()) {
-        each.iteratorForAppenders().forEachRemaining(one -> one.addFilter(new TokenFilter(token)));
+      for (Logger logger : ((LoggerContext) logging).getLoggerList()) {
+        logger
+            .iteratorForAppenders()
+            .forEachRemaining(appender -> appender.addFilter(new TokenFilter(token)));
       }
     }
   }

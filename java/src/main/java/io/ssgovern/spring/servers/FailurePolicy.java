@@ -67,7 +67,7 @@ final class FailurePolicy {
 
   boolean isFailingResult(Object returned) {
     Object body = returned instanceof HttpEntity ? ((HttpEntity<?>) returned).getBody() : returned;
-    return results.stream().anyMatch(each -> each.test(body));
+    return results.stream().anyMatch(result -> result.test(body));
   }
 
   private static Set<String> listed(Environment environment, String name) {

@@ -66,13 +66,13 @@ final class JavaxServletPreflight extends HttpServletRequestWrapper {
       Preflights.onFailure(e);
     }
     Collections.list(request.getAttributeNames()).stream()
-        .filter(each -> !attributes.contains(each))
+        .filter(attribute -> !attributes.contains(attribute))
         .forEach(request::removeAttribute);
     final Map<String, String> granted = Preflights.granted(response::getHeader);
     response.reset();
     // Jetty keeps some headers in a reset.
     before.keySet().removeIf(response::containsHeader);
-    before.forEach((name, values) -> values.forEach(each -> response.addHeader(name, each)));
+    before.forEach((name, values) -> values.forEach(value -> response.addHeader(name, value)));
     granted.forEach(response::addHeader);
   }
 

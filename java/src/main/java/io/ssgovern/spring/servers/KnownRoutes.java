@@ -30,7 +30,7 @@ final class KnownRoutes {
     // The path is decoded already.
     PathContainer parts = PathContainer.parsePath(path.replace("%", "%25"));
     return routes.values().stream()
-        .filter(each -> each.isPresent() && each.get().matches(parts))
+        .filter(route -> route.isPresent() && route.get().matches(parts))
         .map(Optional::get)
         .min(PathPattern.SPECIFICITY_COMPARATOR)
         .map(PathPattern::getPatternString)

@@ -80,17 +80,18 @@ public final class RefusalHandlers {
   private static final class Advice {
     static Mono<Void> handle(ListableBeanFactory beans, Throwable refused, ServerWebExchange to) {
       Mono<HandlerResult> result = Mono.error(refused);
-      for (DispatchExceptionHandler each : beans.getBeanProvider(DispatchExceptionHandler.class)) {
-        result = result.onErrorResume(thrown -> each.handleError(to, thrown));
+      for (DispatchExceptionHandler handler :
+          beans.getBeanProvider(DispatchExceptionHandler.class)) {
+        result = result.onErrorResume(thrown -> handler.handleError(to, thrown));
       }
       return result.flatMap(
           handled ->
               beans
                   .getBeanProvider(HandlerResultHandler.class)
                   .orderedStream()
-                  .filter(each -> each.supports(handled))
+                  .filter(handler -> handler.supports(handled))
                   .findFirst()
-                  .map(each -> each.handleResult(to, handled))
+                  .map(handler -> handler.handleResult(to, handled))
                   .orElseGet(() -> Mono.error(refused)));
     }
   }

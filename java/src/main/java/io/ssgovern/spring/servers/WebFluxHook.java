@@ -74,7 +74,7 @@ final class WebFluxHook extends HttpHook implements WebFilter {
             () -> count(incoming, exchange, response.isCommitted() ? statusOf(response) : 0))
         .doOnError(thrown -> onError(incoming, exchange, thrown))
         .doFinally(signal -> incoming.release())
-        .contextWrite(each -> each.put(CallContext.class, incoming.context));
+        .contextWrite(reactorContext -> reactorContext.put(CallContext.class, incoming.context));
   }
 
   private static void setHeader(ServerHttpResponse response, String name, String value) {

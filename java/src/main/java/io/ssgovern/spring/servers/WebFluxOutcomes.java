@@ -38,7 +38,10 @@ final class WebFluxOutcomes implements HandlerResultHandler, Ordered {
     this.policy = policy;
     others =
         SingletonSupplier.of(
-            () -> all.orderedStream().filter(each -> each != this).collect(Collectors.toList()));
+            () ->
+                all.orderedStream()
+                    .filter(handler -> handler != this)
+                    .collect(Collectors.toList()));
   }
 
   @Override
@@ -69,9 +72,9 @@ final class WebFluxOutcomes implements HandlerResultHandler, Ordered {
   }
 
   private HandlerResultHandler handlerOf(HandlerResult result) {
-    for (HandlerResultHandler each : others.get()) {
-      if (each.supports(result)) {
-        return each;
+    for (HandlerResultHandler handler : others.get()) {
+      if (handler.supports(result)) {
+        return handler;
       }
     }
     return null;
@@ -109,7 +112,7 @@ final class WebFluxOutcomes implements HandlerResultHandler, Ordered {
       return super.isEligible(type)
           && !Modifier.isFinal(type.getModifiers())
           && Stream.of(type.getDeclaredConstructors())
-              .anyMatch(each -> !Modifier.isPrivate(each.getModifiers()))
+              .anyMatch(constructor -> !Modifier.isPrivate(constructor.getModifiers()))
           && Stream.of(ReflectionUtils.getAllDeclaredMethods(type)).noneMatch(Advising::isSealed);
     }
 

@@ -78,7 +78,7 @@ public final class AlibabaSettings {
     Set<String> ignored = new TreeSet<>();
     if (!ClassUtils.isPresent(SENTINELS_STARTER, null)) {
       Stream.of(SENTINEL, "resttemplate.sentinel")
-          .forEach(each -> ignored.addAll(Settings.namesUnder(environment, each)));
+          .forEach(prefix -> ignored.addAll(Settings.namesUnder(environment, prefix)));
       advise(OF_SENTINEL, environment, warnings, ignored);
     }
     if (!ClassUtils.isPresent(NacosItems.CLIENT, null)) {
@@ -88,7 +88,7 @@ public final class AlibabaSettings {
       ignored.addAll(
           Settings.namesUnder(environment, hasClient ? NacosItems.CONFIG : "spring.cloud.nacos"));
       // LegacySettings adopts or names these.
-      ignored.removeIf(each -> each.startsWith(NACOS + "discovery"));
+      ignored.removeIf(name -> name.startsWith(NACOS + "discovery"));
       advise(OF_NACOS, environment, warnings, ignored);
       warnings.addAll(NacosItems.warnings(environment));
     }
@@ -101,7 +101,7 @@ public final class AlibabaSettings {
         .noneMatch(e -> e.getName().contains("bootstrap"))) {
       Stream.of("bootstrap.yml", "bootstrap.yaml", "bootstrap.properties")
           .filter(AlibabaSettings::namesNacos)
-          .map(each -> "Spring does not read " + each + ": move its settings to application.yml")
+          .map(name -> "Spring does not read " + name + ": move its settings to application.yml")
           .forEach(warnings::add);
     }
     if (!ignored.isEmpty()) {
@@ -121,7 +121,7 @@ public final class AlibabaSettings {
   }
 
   private static boolean wantsFallbacks(Environment environment) {
-    return Stream.of(OLD_FALLBACKS).anyMatch(each -> isTrue(environment, each))
+    return Stream.of(OLD_FALLBACKS).anyMatch(name -> isTrue(environment, name))
         && ClassUtils.isPresent(Libraries.OPEN_FEIGN, null)
         && !ClassUtils.isPresent(SENTINELS_STARTER, null);
   }

@@ -52,20 +52,20 @@ public final class NacosItems {
     List<Matcher> imports = imports(environment);
     boolean isConfigured =
         Settings.namesUnder(environment, CONFIG).stream()
-            .anyMatch(each -> !each.contains("import-check"));
+            .anyMatch(key -> !key.contains("import-check"));
     if (imports.isEmpty() && isConfigured) {
       String name = impliedName(environment);
       requested.put(name, line("optional:", name, group, environment));
     }
-    for (Matcher each : imports) {
-      if ("nacos".equals(each.group(2))) {
-        String own = each.group(4) == null ? group : each.group(4);
-        requested.put(each.group(3), line(each.group(1), each.group(3), own, environment));
+    for (Matcher matcher : imports) {
+      if ("nacos".equals(matcher.group(2))) {
+        String own = matcher.group(4) == null ? group : matcher.group(4);
+        requested.put(matcher.group(3), line(matcher.group(1), matcher.group(3), own, environment));
       }
     }
     imports.stream()
-        .filter(each -> "ssgovern".equals(each.group(2)))
-        .forEach(each -> requested.remove(each.group(3)));
+        .filter(matcher -> "ssgovern".equals(matcher.group(2)))
+        .forEach(matcher -> requested.remove(matcher.group(3)));
     return new ArrayList<>(requested.values());
   }
 
@@ -82,7 +82,7 @@ public final class NacosItems {
     String group = Settings.text(environment, CONFIG + ".group");
     if (!group.isEmpty()
         && !isOwn("group", group, environment)
-        && imports(environment).stream().anyMatch(each -> each.group(4) == null)) {
+        && imports(environment).stream().anyMatch(matcher -> matcher.group(4) == null)) {
       warnings.add(
           "ss-govern does not read "
               + (CONFIG + ".group: write ?group=" + spelled(group))
@@ -100,7 +100,7 @@ public final class NacosItems {
               .bind("spring.config.import", Bindable.listOf(String.class))
               .orElse(Collections.emptyList())
               .stream()
-              .map(each -> IMPORT.matcher(each.trim()))
+              .map(location -> IMPORT.matcher(location.trim()))
               .filter(Matcher::matches)
               .forEach(imports::add);
     }

@@ -35,15 +35,16 @@ public final class SettingWarnings {
     }
     Set<String> known =
         Stream.of(SsGovernProperties.class.getDeclaredFields())
-            .map(each -> plain("ssgovern" + each.getName()))
+            .map(field -> plain("ssgovern" + field.getName()))
             .collect(Collectors.toSet());
-    Settings.OF_REPORTS.forEach(each -> known.add(plain("ssgovern.report." + each)));
-    Settings.OF_FAILURES.forEach(each -> known.add(plain("ssgovern.failures." + each)));
+    Settings.OF_REPORTS.forEach(setting -> known.add(plain("ssgovern.report." + setting)));
+    Settings.OF_FAILURES.forEach(setting -> known.add(plain("ssgovern.failures." + setting)));
     RemovedSettings.NAMES.forEach(name -> known.add(plain(name)));
     Settings.namesUnder(environment, "ssgovern").stream()
         .distinct()
-        .filter(each -> !known.contains(plain(each)) && !each.startsWith("ssgovern.metadata"))
-        .forEach(each -> found.add("there is no setting " + each));
+        .filter(
+            setting -> !known.contains(plain(setting)) && !setting.startsWith("ssgovern.metadata"))
+        .forEach(setting -> found.add("there is no setting " + setting));
     found.addAll(otherNamespaces(environment));
     return found;
   }
@@ -57,11 +58,11 @@ public final class SettingWarnings {
     }
     String source = "(.*[.]nacos)[.]data-?id";
     Settings.namesUnder(environment, "spring.cloud.sentinel.datasource").stream()
-        .filter(each -> each.matches(source))
-        .map(each -> each.replaceAll(source, "$1.namespace"))
+        .filter(name -> name.matches(source))
+        .map(name -> name.replaceAll(source, "$1.namespace"))
         .distinct()
-        .filter(each -> !Settings.isSet(environment, each))
-        .forEach(each -> found.add("Sentinel reads no rules of this namespace: set " + each));
+        .filter(name -> !Settings.isSet(environment, name))
+        .forEach(name -> found.add("Sentinel reads no rules of this namespace: set " + name));
     String attributes = environment.getProperty("otel.resource.attributes", "");
     boolean isTraced = !attributes.isEmpty() || environment.containsProperty("otel.service.name");
     if (isTraced && !attributes.matches(".*(ssg[.]namespace|deployment[.]environment).*")) {

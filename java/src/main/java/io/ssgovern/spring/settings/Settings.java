@@ -68,7 +68,9 @@ public final class Settings {
       }
       if (source instanceof IterableConfigurationPropertySource) {
         ((IterableConfigurationPropertySource) source)
-            .stream().filter(name::isAncestorOf).forEach(each -> found.add(each.toString()));
+            .stream()
+                .filter(name::isAncestorOf)
+                .forEach(descendant -> found.add(descendant.toString()));
       }
     }
     return found;

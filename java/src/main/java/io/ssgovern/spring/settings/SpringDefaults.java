@@ -67,9 +67,9 @@ public final class SpringDefaults implements BeanFactoryPostProcessor {
   private String wrappersOf(String[] pools, ConfigurableListableBeanFactory beans) {
     return Stream.of(pools)
         .filter(beans::containsSingleton)
-        .map(each -> beans.getSingleton(each).getClass().getName())
-        .filter(each -> !each.equals(pool))
-        .map(each -> "," + each)
+        .map(beanName -> beans.getSingleton(beanName).getClass().getName())
+        .filter(className -> !className.equals(pool))
+        .map(className -> "," + className)
         .collect(Collectors.joining());
   }
 }

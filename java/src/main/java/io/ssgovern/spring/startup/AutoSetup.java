@@ -84,7 +84,7 @@ public final class AutoSetup
         && !Settings.isSet(environment, "dubbo.registry.parameters.namespace")) {
       String host = address.replaceFirst("^nacos://(?:[^/?]*@)?(\\[.*?]|[^:/?,]*).*", "$1");
       if (new Servers(settings, environment)
-          .urls.stream().noneMatch(each -> host.equalsIgnoreCase(each.getHost()))) {
+          .urls.stream().noneMatch(url -> host.equalsIgnoreCase(url.getHost()))) {
         // In a real Nacos up to 2.5.0, `public` is a tenant that other applications do not read.
         LogFactory.getLog(AutoSetup.class)
             .warn(
@@ -111,8 +111,8 @@ public final class AutoSetup
       if (!Settings.isSet(environment, prefix)
           && Stream.of(endpoint)
               .skip(1)
-              .flatMap(each -> Settings.namesUnder(environment, each).stream())
-              .anyMatch(each -> Settings.text(environment, each).contains(token))) {
+              .flatMap(part -> Settings.namesUnder(environment, part).stream())
+              .anyMatch(name -> Settings.text(environment, name).contains(token))) {
         off.put(prefix + (hasAccess ? ".access" : ".enabled"), hasAccess ? "none" : "false");
       }
     }

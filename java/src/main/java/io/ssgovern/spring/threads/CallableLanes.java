@@ -16,8 +16,8 @@ public final class CallableLanes implements CallableProcessingInterceptor {
   /** Its parameter is the servlet request of javax in Spring 5, and of jakarta later. */
   private static final Method MANAGER_OF =
       Stream.of(WebAsyncUtils.class.getMethods())
-          .filter(each -> "getAsyncManager".equals(each.getName()))
-          .filter(each -> each.getParameterTypes()[0] != WebRequest.class)
+          .filter(method -> "getAsyncManager".equals(method.getName()))
+          .filter(method -> method.getParameterTypes()[0] != WebRequest.class)
           .findFirst()
           .get();
 

@@ -26,17 +26,22 @@ public final class MicrometerSpans {
     }
     recorder.isForeignExported =
         Stream.of(OTLP + "http.trace.OtlpHttpSpanExporter", OTLP + "trace.OtlpGrpcSpanExporter")
-            .filter(each -> ClassUtils.isPresent(each, null))
+            .filter(className -> ClassUtils.isPresent(className, null))
             .anyMatch(
-                each ->
-                    beans.getBeanNamesForType(ClassUtils.resolveClassName(each, null)).length > 0);
+                className ->
+                    beans.getBeanNamesForType(ClassUtils.resolveClassName(className, null)).length
+                        > 0);
     recorder.hasExporter = recorder.isForeignExported;
     recorder.foreignSpan = () -> headerOf(tracer.currentTraceContext().context());
     if (recorder.isForeignExported) {
       KeyValues marks = KeyValues.of("ssg.instance", instance, "ssg.counted", TracingAgent.COUNTED);
       beans
           .getBeanProvider(ObservationRegistry.class)
-          .forEach(each -> each.observationConfig().observationFilter(one -> marked(one, marks)));
+          .forEach(
+              registry ->
+                  registry
+                      .observationConfig()
+                      .observationFilter(context -> marked(context, marks)));
     }
   }
 

@@ -54,10 +54,10 @@ public final class TracingAgent {
   public static Context withoutLane(Context reactor) {
     return IS_PRESENT
         ? reactor.stream()
-            .filter(each -> CONTEXT.isInstance(each.getValue()))
+            .filter(entry -> CONTEXT.isInstance(entry.getValue()))
             .reduce(
                 reactor,
-                (all, each) -> all.put(each.getKey(), cleaned(each.getValue())),
+                (all, entry) -> all.put(entry.getKey(), cleaned(entry.getValue())),
                 (a, b) -> b)
         : reactor;
   }

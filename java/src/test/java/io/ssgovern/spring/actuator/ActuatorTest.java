@@ -64,19 +64,19 @@ class ActuatorTest extends Fixture {
     byte[] file =
         Files.readAllBytes(Paths.get("target/classes/META-INF/spring-configuration-metadata.json"));
     Set<String> described = new TreeSet<>();
-    for (Json each :
+    for (Json property :
         Json.parse(new String(file, StandardCharsets.UTF_8)).get("properties").list(any -> any)) {
-      assertFalse(each.text("description").isEmpty(), each.text("name"));
-      described.add(each.text("name"));
+      assertFalse(property.text("description").isEmpty(), property.text("name"));
+      described.add(property.text("name"));
     }
     Set<String> expected = new TreeSet<>();
-    Settings.OF_REPORTS.forEach(each -> expected.add("ssgovern.report." + each));
-    Settings.OF_FAILURES.forEach(each -> expected.add("ssgovern.failures." + each));
-    for (Field each : SsGovernProperties.class.getDeclaredFields()) {
+    Settings.OF_REPORTS.forEach(name -> expected.add("ssgovern.report." + name));
+    Settings.OF_FAILURES.forEach(name -> expected.add("ssgovern.failures." + name));
+    for (Field field : SsGovernProperties.class.getDeclaredFields()) {
       expected.add(
-          "ssgovern." + each.getName().replaceAll("[A-Z]", "-$0").toLowerCase(Locale.ROOT));
+          "ssgovern." + field.getName().replaceAll("[A-Z]", "-$0").toLowerCase(Locale.ROOT));
     }
-    described.removeIf(each -> each.startsWith("management."));
+    described.removeIf(name -> name.startsWith("management."));
     assertEquals(expected, described);
   }
 }

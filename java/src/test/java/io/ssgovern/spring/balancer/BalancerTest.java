@@ -62,14 +62,14 @@ class BalancerTest extends Fixture {
 
   private Set<Integer> chosenPorts() {
     return IntStream.range(0, 64)
-        .mapToObj(each -> choose().getServer().getPort())
+        .mapToObj(index -> choose().getServer().getPort())
         .collect(Collectors.toSet());
   }
 
   private void fail(int port, Exception failure) {
     Response<ServiceInstance> chosen =
         Stream.generate(this::choose)
-            .filter(each -> each.getServer().getPort() == port)
+            .filter(response -> response.getServer().getPort() == port)
             .findFirst()
             .get();
     context
@@ -168,12 +168,12 @@ class BalancerTest extends Fixture {
   void tornCacheFileIsIgnored() throws IOException {
     DiskCache stored = new DiskCache(cache.toString(), "scope");
     stored.write("a", Json.object("instances", Arrays.asList(Json.object("port", "text"))));
-    assertFalse(stored.read("a", each -> each).isNull());
-    assertNull(stored.read("a", each -> new Target(each, 0)));
+    assertFalse(stored.read("a", json -> json).isNull());
+    assertNull(stored.read("a", json -> new Target(json, 0)));
     try (Stream<Path> files = Files.walk(cache)) {
       Files.write(files.filter(Files::isRegularFile).findFirst().get(), new byte[] {'{'});
     }
-    assertNull(stored.read("a", each -> each));
+    assertNull(stored.read("a", json -> json));
   }
 
   @Test

@@ -25,12 +25,12 @@ class GuardVectorsTest {
 
   @TestFactory
   Stream<DynamicTest> callsAndRequestsMeetTheSameStates() throws IOException {
-    List<Json> scenes = FakeRuntime.vectors("guards.json").get("guards").list(each -> each);
+    List<Json> scenes = FakeRuntime.vectors("guards.json").get("guards").list(json -> json);
     assertFalse(scenes.isEmpty());
     return DynamicTest.stream(
         scenes.stream(),
         scene -> "scene " + scenes.indexOf(scene),
-        scene -> scene.get("steps").list(each -> each).forEach(new Scene()::play));
+        scene -> scene.get("steps").list(json -> json).forEach(new Scene()::play));
   }
 
   private static final class Scene {

@@ -30,7 +30,7 @@ class VectorsTest {
 
   @Test
   void stickyKeysFallOnTheSamePoints() throws IOException {
-    List<List<Json>> rows = vectors().get("sticky_points").list(row -> row.list(each -> each));
+    List<List<Json>> rows = vectors().get("sticky_points").list(row -> row.list(json -> json));
     assertFalse(rows.isEmpty());
     for (List<Json> row : rows) {
       assertEquals(row.get(2).value, Sticky.point(row.get(1).text(), row.get(0).text()));
@@ -39,7 +39,7 @@ class VectorsTest {
 
   @TestFactory
   Stream<DynamicTest> callsAreDecidedAlike() throws IOException {
-    List<Json> scenes = vectors().get("scenes").list(each -> each);
+    List<Json> scenes = vectors().get("scenes").list(json -> json);
     assertFalse(scenes.isEmpty());
     return DynamicTest.stream(
         scenes.stream(), scene -> scene.get("service").text("tag"), VectorsTest::play);
@@ -47,7 +47,7 @@ class VectorsTest {
 
   @TestFactory
   Stream<DynamicTest> theSameAttemptsAreRetried() throws IOException {
-    List<Json> scenes = vectors().get("retries").list(each -> each);
+    List<Json> scenes = vectors().get("retries").list(json -> json);
     assertFalse(scenes.isEmpty());
     return DynamicTest.stream(
         scenes.stream(), scene -> scene.get("service").text("tag"), VectorsTest::retry);
@@ -58,20 +58,21 @@ class VectorsTest {
     Target.Caller caller = new Target.Caller(scene.text("caller"), Collections.emptyMap());
     FakeRuntime runtime = new FakeRuntime();
     Callee callee = new Callee(runtime.guard(Guard.Place.OUTGOING, target.rules));
-    for (Json each : scene.get("cases").list(one -> one)) {
-      DoubleSupplier random = () -> each.number("random");
-      CallContext context = target.admit(caller, message(each.get("served")), random);
+    for (Json testCase : scene.get("cases").list(json -> json)) {
+      DoubleSupplier random = () -> testCase.number("random");
+      CallContext context = target.admit(caller, message(testCase.get("served")), random);
       Attempts call = new Attempts("orders", null);
-      runtime.random = each.number("random");
-      Target.Decision decision = target.decide(caller, context, message(each.get("call")), random);
+      runtime.random = testCase.number("random");
+      Target.Decision decision =
+          target.decide(caller, context, message(testCase.get("call")), random);
       call.begin(decision, callee, context.attempt);
-      String name = Json.write(each);
-      for (Json attempt : each.get("attempts").list(one -> one)) {
+      String name = Json.write(testCase);
+      for (Json attempt : testCase.get("attempts").list(json -> json)) {
         assertEquals(attempt.text("chosen"), call.choose(target).id, name);
         assertEquals(attempt.get("headers").map(Json::text), call.headers(), name);
         runtime.nowS += attempt.number("took_s");
         Object outcome = attempt.get("outcome").value;
-        boolean hasBody = each.flag("has_body");
+        boolean hasBody = testCase.flag("has_body");
         Map<String, String> headers =
             Collections.singletonMap("retry-after", attempt.text("retry_after"));
         long pauseMs =
@@ -91,14 +92,14 @@ class VectorsTest {
     assertEquals(Collections.emptyList(), first.rules.faults);
     Target.Caller caller =
         new Target.Caller(scene.text("caller"), scene.get("labels").map(Json::text));
-    for (Json each : scene.get("cases").list(one -> one)) {
-      Target target = first.at((long) each.number("now_ms"));
-      DoubleSupplier random = () -> each.number("random");
+    for (Json testCase : scene.get("cases").list(json -> json)) {
+      Target target = first.at((long) testCase.number("now_ms"));
+      DoubleSupplier random = () -> testCase.number("random");
       CallContext context =
-          each.get("served").isNull()
+          testCase.get("served").isNull()
               ? CallContext.NONE
-              : target.admit(caller, message(each.get("served")), random);
-      check(each, target.decide(caller, context, message(each.get("call")), random));
+              : target.admit(caller, message(testCase.get("served")), random);
+      check(testCase, target.decide(caller, context, message(testCase.get("call")), random));
     }
   }
 
@@ -116,16 +117,18 @@ class VectorsTest {
     }
     assertNull(refusal, name);
     List<Target.Instance> allowed = decision.instances();
-    List<String> ids = allowed.stream().map(one -> one.id).sorted().collect(Collectors.toList());
+    List<String> ids =
+        allowed.stream().map(instance -> instance.id).sorted().collect(Collectors.toList());
     assertEquals(expected.get("instances").list(Json::text), ids, name);
-    String chosen = Rules.byWeight(allowed, one -> one.weight, vector.number("random")).id;
+    String chosen =
+        Rules.byWeight(allowed, instance -> instance.weight, vector.number("random")).id;
     assertEquals(expected.text("chosen"), chosen, name);
     assertEquals(expected.get("headers").map(Json::text), decision.headers, name);
   }
 
   static Facts.Message message(Json request) {
     Map<String, List<String>> headers =
-        request.get("headers").map(each -> Arrays.asList(each.text()));
+        request.get("headers").map(value -> Arrays.asList(value.text()));
     return new Facts.Message(
         request.text("method"),
         request.text("path"),

@@ -122,8 +122,8 @@ class FactoryTimeoutsTest {
       OutputStream out = socket.getOutputStream();
       String head = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 10\r\n\r\n";
       out.write(head.getBytes(StandardCharsets.US_ASCII));
-      for (char each : SLOW_BODY.toCharArray()) {
-        out.write(each);
+      for (char character : SLOW_BODY.toCharArray()) {
+        out.write(character);
         Thread.sleep(2 * TIMEOUT_MS / SLOW_BODY.length());
       }
       return null;
@@ -186,7 +186,7 @@ class FactoryTimeoutsTest {
   }
 
   private Stream<String> lacks() {
-    return node.features().stream().filter(each -> each.startsWith("no-timeouts:"));
+    return node.features().stream().filter(feature -> feature.startsWith("no-timeouts:"));
   }
 
   @ParameterizedTest

@@ -237,7 +237,7 @@ class ImportTest {
   private void answer(HttpExchange exchange) throws IOException {
     String body = StreamUtils.copyToString(exchange.getRequestBody(), StandardCharsets.UTF_8);
     List<Object> sent = new ArrayList<>();
-    for (Json asked : Json.parse(body).get("items").list(each -> each)) {
+    for (Json asked : Json.parse(body).get("items").list(json -> json)) {
       Map<String, Object> item = Json.object("name", asked.get("name"), "tag", "none");
       item.put("group", asked.get("group"));
       item.putAll(items.getOrDefault(asked.text("name"), new HashMap<>()));

@@ -11,7 +11,6 @@ import io.ssgovern.spring.FakeNode;
 import io.ssgovern.spring.SsGovernAutoConfiguration;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
-import io.ssgovern.spring.nodes.Follower;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -101,9 +100,9 @@ class ItemsInPollTest {
 
   /** Returns the tag that was received, the version in use, and whether a refresh is due. */
   private static String summary(Json state) {
-    return state.get("items").list(each -> each).stream()
-            .filter(each -> "web.properties".equals(each.text("name")))
-            .map(each -> each.text("received") + " " + Json.write(each.get("version")))
+    return state.get("items").list(json -> json).stream()
+            .filter(item -> "web.properties".equals(item.text("name")))
+            .map(item -> item.text("received") + " " + Json.write(item.get("version")))
             .collect(Collectors.toList())
         + (state.flag("applying") ? " applying" : "");
   }
@@ -114,7 +113,7 @@ class ItemsInPollTest {
 
   private void untilReportedApart(String expected) throws InterruptedException {
     waitUntil(
-        () -> node.polls("items").stream().anyMatch(one -> expected.equals(summary(one.body))));
+        () -> node.polls("items").stream().anyMatch(poll -> expected.equals(summary(poll.body))));
   }
 
   @Test
@@ -136,8 +135,8 @@ class ItemsInPollTest {
   @CsvSource({"web.properties,1", "absent.properties,"})
   void registrationWaitsForAnOptionalItem(String name, String title) throws InterruptedException {
     environment.getPropertySources().stream()
-        .filter(each -> each.getSource() instanceof ImportSlot)
-        .forEach(each -> environment.getPropertySources().remove(each.getName()));
+        .filter(source -> source.getSource() instanceof ImportSlot)
+        .forEach(source -> environment.getPropertySources().remove(source.getName()));
     settings.put("spring.config.import", "optional:ssgovern:" + name);
     ConfigDataEnvironmentPostProcessor.applyTo(environment);
     node.failures.put("POST items", 500);
@@ -145,9 +144,9 @@ class ItemsInPollTest {
     createBeans();
     context.getBean(Follower.class).own.awaitReady();
     context.publishEvent(new ApplicationReadyEvent(new SpringApplication(), null, context, null));
-    assertTrue(node.requests.stream().noneMatch(each -> each.startsWith("PUT")));
+    assertTrue(node.requests.stream().noneMatch(request -> request.startsWith("PUT")));
     context.publishEvent(new ApplicationStartedEvent(new SpringApplication(), null, context, null));
-    waitUntil(() -> node.requests.stream().anyMatch(each -> each.startsWith("PUT")));
+    waitUntil(() -> node.requests.stream().anyMatch(request -> request.startsWith("PUT")));
     assertEquals(title, environment.getProperty("title"));
   }
 

@@ -41,7 +41,7 @@ class SharedLimitsTest implements SharedLimits.Primary {
   }
 
   private static List<Json> scenes(String kind) throws IOException {
-    List<Json> scenes = FakeRuntime.vectors("guards.json").get(kind).list(each -> each);
+    List<Json> scenes = FakeRuntime.vectors("guards.json").get(kind).list(json -> json);
     assertFalse(scenes.isEmpty());
     return scenes;
   }
@@ -54,8 +54,8 @@ class SharedLimitsTest implements SharedLimits.Primary {
 
   private static Object decisions(boolean... admitted) {
     List<Object> all = new ArrayList<>();
-    for (boolean each : admitted) {
-      all.add(Json.object("admitted", each, "used", each ? 1 : 5, "asked", 1));
+    for (boolean isAdmitted : admitted) {
+      all.add(Json.object("admitted", isAdmitted, "used", isAdmitted ? 1 : 5, "asked", 1));
     }
     return Json.object("decisions", all);
   }
@@ -64,7 +64,7 @@ class SharedLimitsTest implements SharedLimits.Primary {
   void sharesAreUsedAlike() throws IOException {
     for (Json scene : scenes("shares")) {
       ShareBucket bucket = new ShareBucket(new LimitRule(scene.get("rule")));
-      for (Json step : scene.get("steps").list(each -> each)) {
+      for (Json step : scene.get("steps").list(json -> json)) {
         double nowS = step.number("at_s");
         if ("take".equals(step.text("do"))) {
           assertEquals(step.text("state"), stateOf(bucket.take(nowS)), Json.write(step));
@@ -86,7 +86,7 @@ class SharedLimitsTest implements SharedLimits.Primary {
   void countersAreEstimatedAlike() throws IOException {
     for (Json scene : scenes("counters")) {
       CounterEstimates estimates = new CounterEstimates(new LimitRule(scene.get("rule")));
-      for (Json step : scene.get("steps").list(each -> each)) {
+      for (Json step : scene.get("steps").list(json -> json)) {
         CounterEstimates.Estimate estimate = estimates.of("", step.number("at_s"));
         assertEquals(step.text("certain"), stateOf(estimates.certainRejection(estimate)));
         assertEquals(step.text("alone"), stateOf(estimates.takeAlone(estimate)));
@@ -102,16 +102,16 @@ class SharedLimitsTest implements SharedLimits.Primary {
     Json digests = FakeRuntime.vectors("guards.json").get("digests");
     LimitRule rule = new LimitRule(digests.get("rule"));
     Limiter limiter = shared.limiter(rule);
-    for (Json each : digests.get("cases").list(one -> one)) {
+    for (Json testCase : digests.get("cases").list(json -> json)) {
       Facts.Message request =
-          new Facts.Message("", "", "", "", name -> Arrays.asList(each.text("user")));
+          new Facts.Message("", "", "", "", name -> Arrays.asList(testCase.text("user")));
       limiter.take(rule.keyOf(new Facts(request, "", Collections.emptyMap(), "")), runtime.nowS);
-      assertEquals(each.text("limit"), Blake2b.hex(rule.id, new byte[0]));
+      assertEquals(testCase.text("limit"), Blake2b.hex(rule.id, new byte[0]));
     }
     tasks.remove().run();
     assertEquals(
-        digests.get("cases").list(each -> each.text("counter")),
-        sent.get(0).get("takes").list(each -> each.text("counter")));
+        digests.get("cases").list(testCase -> testCase.text("counter")),
+        sent.get(0).get("takes").list(take -> take.text("counter")));
   }
 
   @Test
@@ -147,6 +147,7 @@ class SharedLimitsTest implements SharedLimits.Primary {
     for (; !tasks.isEmpty(); runtime.nowS += 0.1) {
       tasks.remove().run();
     }
-    assertTrue(sent.get(sent.size() - 1).get("reports").list(each -> each.flag("leaves")).get(0));
+    assertTrue(
+        sent.get(sent.size() - 1).get("reports").list(report -> report.flag("leaves")).get(0));
   }
 }

@@ -165,7 +165,7 @@ class GuardedTest extends Fixture {
 
   @Test
   void mistakeInLazyBeanStopsTheStart() {
-    context.registerBean(Mistakes.class, each -> each.setLazyInit(true));
+    context.registerBean(Mistakes.class, definition -> definition.setLazyInit(true));
     Exception error = assertThrows(IllegalStateException.class, () -> storeUnder("{}"));
     assertTrue(error.getMessage().contains("cannot take effect"), error::toString);
   }

@@ -118,19 +118,19 @@ class AddressTest {
 
   private InetAddress[] resolve(String name) throws UnknownHostException {
     List<InetAddress> found = new ArrayList<>();
-    for (String each : resolved) {
-      found.add(InetAddress.getByName(each));
+    for (String address : resolved) {
+      found.add(InetAddress.getByName(address));
     }
     return found.toArray(new InetAddress[0]);
   }
 
   /** Returns the index of the node that has answered a request. */
   private int ask(Nodes nodes) throws IOException {
-    cluster.forEach(each -> each.requests.clear());
+    cluster.forEach(member -> member.requests.clear());
     nodes.send("GET", "services", null, null, Duration.ZERO);
-    for (FakeNode each : cluster) {
-      if (!each.requests.isEmpty() && each.failures.isEmpty()) {
-        return cluster.indexOf(each);
+    for (FakeNode member : cluster) {
+      if (!member.requests.isEmpty() && member.failures.isEmpty()) {
+        return cluster.indexOf(member);
       }
     }
     throw new AssertionError("no node has the request");
@@ -168,11 +168,11 @@ class AddressTest {
   void clientsSpreadOverAllAddressesUnderTheConfiguredName(boolean hasTls) throws IOException {
     SSLContext tls = hasTls ? right : null;
     listen(tls);
-    while (cluster.stream().anyMatch(each -> each.hostHeader.isEmpty())) {
+    while (cluster.stream().anyMatch(member -> member.hostHeader.isEmpty())) {
       Nodes nodes = client(tls);
       assertEquals(ask(nodes), ask(nodes));
     }
-    cluster.forEach(each -> assertEquals(NAME + ":" + each.port(), each.hostHeader));
+    cluster.forEach(member -> assertEquals(NAME + ":" + member.port(), member.hostHeader));
   }
 
   @ParameterizedTest
@@ -185,7 +185,7 @@ class AddressTest {
     for (int sent = 0; sent < 8; sent++) {
       nodes.send("POST", "following/g/items", Json.object(), null, Duration.ZERO);
     }
-    assertEquals(1, chosen.polls("items").stream().map(each -> each.clientPort).distinct().count());
+    assertEquals(1, chosen.polls("items").stream().map(poll -> poll.clientPort).distinct().count());
   }
 
   @Test
@@ -230,7 +230,7 @@ class AddressTest {
     int polled = ask(nodes);
     nodes.sendElsewhere("PUT", "lease", "ssl_1");
     assertEquals(1, cluster.get(polled).requests.size());
-    assertEquals(2, cluster.stream().mapToInt(each -> each.requests.size()).sum());
+    assertEquals(2, cluster.stream().mapToInt(member -> member.requests.size()).sum());
     assertEquals(polled, ask(nodes));
   }
 }

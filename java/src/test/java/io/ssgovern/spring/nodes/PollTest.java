@@ -49,7 +49,7 @@ class PollTest extends Fixture {
 
   private List<String> idsOfOrders() {
     return follower().follow("orders").now().instances.stream()
-        .map(each -> each.id)
+        .map(instance -> instance.id)
         .collect(Collectors.toList());
   }
 
@@ -61,9 +61,9 @@ class PollTest extends Fixture {
     requests.clear();
     node.awaitPolls("all", 10);
     List<FakeNode.Poll> polls = node.polls("all").subList(before, before + 10);
-    assertEquals(1, polls.stream().map(each -> each.clientPort).distinct().count());
-    assertEquals(1, polls.stream().map(each -> Json.write(each.body)).distinct().count());
-    assertEquals("[id, serial]", polls.get(0).body.map(each -> each).keySet().toString());
+    assertEquals(1, polls.stream().map(poll -> poll.clientPort).distinct().count());
+    assertEquals(1, polls.stream().map(poll -> Json.write(poll.body)).distinct().count());
+    assertEquals("[id, serial]", polls.get(0).body.map(json -> json).keySet().toString());
     assertEquals("wait=5s", polls.get(0).query);
     assertEquals("web", node.state.get("lease").text("service"));
     assertEquals("[]", requests.toString());
@@ -126,17 +126,17 @@ class PollTest extends Fixture {
     assertEquals(asList("a", "i1", "i3", narrow, wide), idsOfOrders());
     assertEquals(33, orders.now().instances.get(2).port);
     Json cached = cached("orders");
-    assertEquals(idsOfOrders(), cached.get("instances").list(each -> each.text("id")));
-    assertEquals("[service, tag, instances]", cached.map(each -> each).keySet().toString());
+    assertEquals(idsOfOrders(), cached.get("instances").list(instance -> instance.text("id")));
+    assertEquals("[service, tag, instances]", cached.map(json -> json).keySet().toString());
   }
 
   private Json cached(String service) throws IOException {
     try (Stream<Path> files = Files.walk(cache)) {
       return files
-          .filter(each -> each.toString().endsWith(".json"))
-          .map(each -> assertDoesNotThrow(() -> Files.readAllBytes(each)))
-          .map(each -> Json.parse(new String(each, StandardCharsets.UTF_8)))
-          .filter(each -> service.equals(each.text("service")))
+          .filter(file -> file.toString().endsWith(".json"))
+          .map(file -> assertDoesNotThrow(() -> Files.readAllBytes(file)))
+          .map(bytes -> Json.parse(new String(bytes, StandardCharsets.UTF_8)))
+          .filter(json -> service.equals(json.text("service")))
           .findAny()
           .get();
     }
@@ -259,7 +259,7 @@ class PollTest extends Fixture {
     context.close();
     assertTrue(
         node.polls("default").stream()
-            .anyMatch(each -> "[]".equals(Json.write(each.body.get("services")))));
+            .anyMatch(poll -> "[]".equals(Json.write(poll.body.get("services")))));
   }
 
   @ParameterizedTest

@@ -67,7 +67,7 @@ class RecordsTest {
 
     List<Fields> messages(int field) {
       return all.getOrDefault(field, Collections.emptyList()).stream()
-          .map(each -> new Fields((byte[]) each))
+          .map(value -> new Fields((byte[]) value))
           .collect(Collectors.toList());
     }
 

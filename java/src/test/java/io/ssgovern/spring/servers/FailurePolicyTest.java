@@ -78,8 +78,8 @@ class FailurePolicyTest {
 
   private static FailurePolicy policy(String... settings) {
     MockEnvironment environment = new MockEnvironment();
-    for (String each : settings) {
-      String[] parts = each.split("=", 2);
+    for (String setting : settings) {
+      String[] parts = setting.split("=", 2);
       environment.setProperty("ssgovern.failures." + parts[0], parts[1]);
     }
     return new FailurePolicy(environment);
@@ -98,9 +98,10 @@ class FailurePolicyTest {
 
   /** The type of a status differs between Spring 5 and 6, and this class runs on both. */
   private static Exception withStatus(Class<? extends Exception> type, HttpStatus status) {
-    for (Constructor<?> each : type.getConstructors()) {
-      if (each.getParameterCount() == 1 && each.getParameterTypes()[0].isInstance(status)) {
-        return type.cast(BeanUtils.instantiateClass(each, status));
+    for (Constructor<?> constructor : type.getConstructors()) {
+      if (constructor.getParameterCount() == 1
+          && constructor.getParameterTypes()[0].isInstance(status)) {
+        return type.cast(BeanUtils.instantiateClass(constructor, status));
       }
     }
     throw new AssertionError(type + " has no constructor for a status");

@@ -18,14 +18,14 @@ class AlibabaSettingsTest {
   private static StandardEnvironment with(String... lines) {
     StandardEnvironment environment = new StandardEnvironment();
     Stream.of(lines)
-        .map(each -> each.split("=", 2))
+        .map(line -> line.split("=", 2))
         .forEach(
-            each ->
+            pair ->
                 environment
                     .getPropertySources()
                     .addLast(
                         new MapPropertySource(
-                            String.join("=", each), Collections.singletonMap(each[0], each[1]))));
+                            String.join("=", pair), Collections.singletonMap(pair[0], pair[1]))));
     ConfigurationPropertySources.attach(environment);
     return environment;
   }

@@ -102,9 +102,9 @@ class ThreadsTest extends Fixture {
     Executor threads = task -> new Thread(task).start();
     context.registerBean("adapted", Executor.class, () -> new ConcurrentTaskExecutor(threads));
     start();
-    for (Executor each : context.getBeansOfType(Executor.class).values()) {
-      Supplier<String> lane = () -> CompletableFuture.supplyAsync(Lanes::current, each).join();
-      assertEquals("gray", Lanes.in("gray", lane), each.toString());
+    for (Executor executor : context.getBeansOfType(Executor.class).values()) {
+      Supplier<String> lane = () -> CompletableFuture.supplyAsync(Lanes::current, executor).join();
+      assertEquals("gray", Lanes.in("gray", lane), executor.toString());
       assertEquals("", lane.get());
     }
     assertEquals(2, decorated.get());
@@ -115,10 +115,11 @@ class ThreadsTest extends Fixture {
     context.registerBean(Breakers.class);
     start();
     Breakers factory = context.getBean(Breakers.class);
-    for (CircuitBreaker each : new CircuitBreaker[] {factory.create("a"), factory.concrete()}) {
-      assertEquals("gray", Lanes.in("gray", () -> each.run(Lanes::current)));
-      assertEquals("gray", Lanes.in("gray", () -> each.run(Lanes::current, Throwable::toString)));
-      assertEquals("", each.run(Lanes::current));
+    for (CircuitBreaker breaker : new CircuitBreaker[] {factory.create("a"), factory.concrete()}) {
+      assertEquals("gray", Lanes.in("gray", () -> breaker.run(Lanes::current)));
+      assertEquals(
+          "gray", Lanes.in("gray", () -> breaker.run(Lanes::current, Throwable::toString)));
+      assertEquals("", breaker.run(Lanes::current));
     }
   }
 
