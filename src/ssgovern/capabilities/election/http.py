@@ -19,13 +19,13 @@ from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints import leases
 from ssgovern.server.api.http.endpoints.reads import key_of
 from ssgovern.server.api.http.operation import CHANGING, SERVICE, Operation
-from ssgovern.server.api.http.parameters import Ask
+from ssgovern.server.api.http.parameters import RequestBody
 from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb.election_pb2 import ElectionRequest
 
 
-class ElectionStepRequest(Ask):
+class ElectionStepRequest(RequestBody):
     """One step of a candidate. `renew` and `resign` need the Lease header."""
 
     in_audit: ClassVar[bool] = False

@@ -13,17 +13,17 @@ from ssgovern import limits
 from ssgovern.capabilities.polling.items.bodies import ItemsState, PolledItem
 from ssgovern.capabilities.polling.services.bodies import (
     SERVICES_MAX,
-    FollowedAsk,
     FollowedService,
     FollowQuery,
+    PolledServiceRequest,
     ProgramId,
     ServicesState,
 )
 from ssgovern.server.api.http.bodies import Body, Problem
-from ssgovern.server.api.http.parameters import Ask, Name
+from ssgovern.server.api.http.parameters import Name, RequestBody
 
 
-class HeldLease(Ask):
+class HeldLease(RequestBody):
     """The lease of the program's instance, which each poll renews."""
 
     service: Name = Field(description="in the group of the path")
@@ -32,7 +32,7 @@ class HeldLease(Ask):
     port: int = Field(default=0, ge=0, le=65_535)
 
 
-class ProgramState(Ask):
+class ProgramState(RequestBody):
     """Everything that a program follows and holds. With no part, the program leaves."""
 
     services: ServicesState | None = None
@@ -43,16 +43,16 @@ class ProgramState(Ask):
     )
 
 
-class StateChanges(Ask):
+class StateChanges(RequestBody):
     """What has changed since the state of the preceding `serial`. Other changes need a `state`."""
 
-    services: list[FollowedAsk] = Field(
+    services: list[PolledServiceRequest] = Field(
         default=[], max_length=SERVICES_MAX, description="added ones, and those with another tag"
     )
     items: ItemsState | None = None
 
 
-class PollAllAsk(Ask):
+class PollRequest(RequestBody):
     """A program, and its state if that has changed."""
 
     in_audit: ClassVar[bool] = False
@@ -117,11 +117,11 @@ class StreamQuery(FollowQuery):
         return False
 
 
-class StreamRequest(Ask):
+class StreamRequest(RequestBody):
     """A program's message: a `poll`, or else a request below the path of its namespace."""
 
     request: int = Field(ge=0, lt=1 << 63, description="repeated in the response")
-    poll: PollAllAsk | None = None
+    poll: PollRequest | None = None
     reporting: str | None = Field(
         default=None,
         max_length=64,

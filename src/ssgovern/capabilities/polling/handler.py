@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from ssgovern.capabilities.polling.bodies import PollAllAsk, ProgramState
+from ssgovern.capabilities.polling.bodies import PollRequest, ProgramState
 from ssgovern.capabilities.polling.changes import (
     NOT_LOADED,
     Changes,
@@ -16,11 +16,11 @@ from ssgovern.capabilities.polling.changes import (
     order_to_resend,
     with_secrets,
 )
-from ssgovern.capabilities.polling.items.bodies import ItemsPollAsk, ItemsState
+from ssgovern.capabilities.polling.items.bodies import ItemsPollRequest, ItemsState
 from ssgovern.capabilities.polling.leases import PolledLease
 from ssgovern.capabilities.polling.poll import Poll
 from ssgovern.capabilities.polling.programs import Program
-from ssgovern.capabilities.polling.services.bodies import FollowAsk, ServicesState
+from ssgovern.capabilities.polling.services.bodies import ServicesPollRequest, ServicesState
 from ssgovern.core.registry.silence import ClientOrigin
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, valid_key
@@ -32,7 +32,7 @@ from ssgovern.server.api.http.request import ApiRequest
 async def poll_services(context: ApiContext, request: ApiRequest) -> Answer:
     """Acknowledge the tags that a program has applied, and wait for its services to change."""
     asked = request.body
-    assert isinstance(asked, FollowAsk), "parsed as the operation declares"
+    assert isinstance(asked, ServicesPollRequest), "parsed as the operation declares"
     poll, changed = Poll(context, request, asked.id), list[bytes]()
     if asked.services:
         poll.check_fitness()
@@ -52,7 +52,7 @@ async def poll_services(context: ApiContext, request: ApiRequest) -> Answer:
 async def poll_items(context: ApiContext, request: ApiRequest) -> Answer:
     """Note the versions that a program uses, and wait for its items to change."""
     asked = request.body
-    assert isinstance(asked, ItemsPollAsk), "parsed as the operation declares"
+    assert isinstance(asked, ItemsPollRequest), "parsed as the operation declares"
     poll = Poll(context, request, asked.id)
     if not asked.items:
         if (leaving := poll.programs.find(poll.session_id)) is not None:
@@ -76,7 +76,7 @@ async def poll_items(context: ApiContext, request: ApiRequest) -> Answer:
 async def poll_all(context: ApiContext, request: ApiRequest) -> Answer:
     """Renew a program's lease, note what it has applied, and wait for anything that it lacks."""
     asked = request.body
-    assert isinstance(asked, PollAllAsk), "parsed as the operation declares"
+    assert isinstance(asked, PollRequest), "parsed as the operation declares"
     poll = Poll(context, request, asked.id)
     if (changes := check_poll(poll, asked)) is None:
         if poll.program is None:
@@ -95,52 +95,52 @@ async def _next_answer(poll: Poll) -> Changes:
             return empty_answer(poll)
 
 
-def check_poll(poll: Poll, asked: PollAllAsk) -> Changes | None:
+def check_poll(poll: Poll, request: PollRequest) -> Changes | None:
     """Keep a poll's lease, or else return its answer. A new program must be admitted next."""
-    programs, program, state = poll.programs, poll.program, asked.state
+    programs, program, state = poll.programs, poll.program, request.state
     poll.lease = None
     if state is not None and not (state.services or state.items or state.lease):
         if program is not None:
             programs.end(program, program.services, program.items)
-        _keep_lease(poll, asked)
+        _keep_lease(poll, request)
         return empty_answer(poll)
     poll.check_fitness()
     serial = 0 if program is None else program.serial
     # The node keeps no items that it has refused, so it needs their names for another attempt.
-    known_serial = asked.serial if asked.changes is None else asked.serial - 1
+    known_serial = request.serial if request.changes is None else request.serial - 1
     is_known = program is not None and known_serial == serial > 0 and not program.items_problem
-    if asked.serial < serial or (state is None and not is_known):
+    if request.serial < serial or (state is None and not is_known):
         return order_to_resend(poll)
     poll.lease, poll.is_first = _lease_of(poll, program, state), not serial
     # First, because the poll may have to wait for its admission, or be refused.
-    _keep_lease(poll, asked)
+    _keep_lease(poll, request)
     return None
 
 
-def open_poll(poll: Poll, asked: PollAllAsk) -> Changes | None:
+def open_poll(poll: Poll, request: PollRequest) -> Changes | None:
     """Apply the poll of a program that the node serves, and open it; or else return its answer."""
     program = poll.program
     assert program is not None, "callers have admitted it"
-    if asked.state is not None:
-        if asked.serial < program.serial:
+    if request.state is not None:
+        if request.serial < program.serial:
             return order_to_resend(poll)
-        _set_state(poll, program, asked.serial, asked.state)
-    elif asked.changes is not None:
-        poll.change_services(program, asked.changes.services)
-        if asked.changes.items is not None:
-            _set_items(poll, program, asked.changes.items)
-        program.serial = asked.serial
+        _set_state(poll, program, request.serial, request.state)
+    elif request.changes is not None:
+        poll.change_services(program, request.changes.services)
+        if request.changes.items is not None:
+            _set_items(poll, program, request.changes.items)
+        program.serial = request.serial
     poll.open(program.services, program.joint_items)
     return None
 
 
-def _keep_lease(poll: Poll, asked: PollAllAsk) -> None:
+def _keep_lease(poll: Poll, request: PollRequest) -> None:
     if poll.stream is not None:
-        if asked.state is not None:
-            poll.stream.origin = _origin_of(asked.state, poll.programs.node)
-            services = asked.state.services
+        if request.state is not None:
+            poll.stream.origin = _origin_of(request.state, poll.programs.node)
+            services = request.state.services
             poll.stream.lane = services.labels.get("lane", "") if services else ""
-        poll.programs.streams.keep(poll.stream, poll.lease, poll.caller, asked.serial)
+        poll.programs.streams.keep(poll.stream, poll.lease, poll.caller, request.serial)
     elif poll.lease is not None:
         poll.programs.renewals.add(poll.lease, poll.caller)
 

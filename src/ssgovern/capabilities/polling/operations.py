@@ -7,12 +7,12 @@ from importlib import import_module
 
 from ssgovern import limits
 from ssgovern.capabilities.polling.bodies import (
-    PollAllAsk,
     PolledChanges,
+    PollRequest,
     StreamQuery,
     StreamResponse,
 )
-from ssgovern.capabilities.polling.items.bodies import ItemsPollAsk, PolledItems
+from ssgovern.capabilities.polling.items.bodies import ItemsPollRequest, PolledItems
 from ssgovern.capabilities.polling.reporting import GET_REPORTING
 from ssgovern.capabilities.polling.services import bodies
 from ssgovern.errors import ErrorCode
@@ -51,7 +51,7 @@ OPERATIONS = (
         bodies.FollowQuery,
         (ErrorCode.OVERLOADED,),
         method="POST",
-        body=PollAllAsk,
+        body=PollRequest,
         body_bytes_max=2 * limits.HTTP_BODY_BYTES_MAX,
         anywhere=True,
         other_action="register",
@@ -66,7 +66,7 @@ OPERATIONS = (
         bodies.FollowQuery,
         (ErrorCode.OVERLOADED,),
         method="POST",
-        body=bodies.FollowAsk,
+        body=bodies.ServicesPollRequest,
         anywhere=True,
         # A program that calls nobody still follows its own rules.
         other_action="register",
@@ -80,7 +80,7 @@ OPERATIONS = (
         _lazily("sharing", "share"),
         errors=FORWARDED,
         method="POST",
-        body=bodies.SharingAsk,
+        body=bodies.ShareLimitsRequest,
         anywhere=True,
         other_action="register",
         action="read",
@@ -95,7 +95,7 @@ OPERATIONS = (
         bodies.FollowQuery,
         (*FORWARDED, ErrorCode.NOT_FOUND),
         method="POST",
-        body=ItemsPollAsk,
+        body=ItemsPollRequest,
         anywhere=True,
         action="config-read",
     ),

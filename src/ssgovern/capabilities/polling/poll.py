@@ -18,7 +18,11 @@ from ssgovern.capabilities.polling.leases import PolledLease
 from ssgovern.capabilities.polling.programs import Program, session_id_of
 from ssgovern.capabilities.polling.requested import requested_by
 from ssgovern.capabilities.polling.service import PollingService
-from ssgovern.capabilities.polling.services.bodies import FollowedAsk, FollowQuery, ServicesState
+from ssgovern.capabilities.polling.services.bodies import (
+    FollowQuery,
+    PolledServiceRequest,
+    ServicesState,
+)
 from ssgovern.capabilities.polling.services.follower import ServicesFollower
 from ssgovern.capabilities.polling.stream_leases import ProgramStream
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
@@ -195,7 +199,7 @@ class Poll:
             raise
         return services
 
-    def change_services(self, program: Program, changed: Sequence[FollowedAsk]) -> None:
+    def change_services(self, program: Program, changed: Sequence[PolledServiceRequest]) -> None:
         """Add some services to a program's, or note their applied tags. Raises OverloadedError."""
         assert program.services is not None, "`pollAll` gives every program its services"
         try:

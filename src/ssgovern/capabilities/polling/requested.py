@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.item import CONFIG
-from ssgovern.capabilities.polling.bodies import PollAllAsk
+from ssgovern.capabilities.polling.bodies import PollRequest
 from ssgovern.capabilities.polling.items.bodies import ItemsState
 from ssgovern.capabilities.polling.services.bodies import ServicesState
 from ssgovern.capabilities.polling.services.shared_service import service_of
@@ -36,7 +36,7 @@ def requested_by(body: object, group: ServiceKey) -> RequestedTopics | None:
     """Return the topics in a poll's body, or None if it only refers to an earlier state."""
     services = body if isinstance(body, ServicesState) else None
     items = body if isinstance(body, ItemsState) else None
-    if isinstance(body, PollAllAsk):
+    if isinstance(body, PollRequest):
         if body.state is None:
             return None
         services, items = body.state.services, body.state.items

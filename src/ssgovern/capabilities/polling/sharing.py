@@ -33,7 +33,7 @@ _RIGHTS = {"callee": "register", "caller": "read"}
 async def share(context: ApiContext, request: ApiRequest) -> Answer:
     """Return the primary's grants and decisions. A request with neither checks that it answers."""
     asked, namespace, group = request.body, request.path["namespace"], request.path["group"]
-    assert isinstance(asked, bodies.SharingAsk), "parsed as the operation declares"
+    assert isinstance(asked, bodies.ShareLimitsRequest), "parsed as the operation declares"
     key = valid_key(namespace, group, asked.service)
     check_service(asked.service)
     if context.access is not None:

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable
 from pydantic import ValidationError
 from pydantic_core import to_json
 
-from ssgovern.capabilities.polling.bodies import PollAllAsk, StreamQuery, StreamRequest
+from ssgovern.capabilities.polling.bodies import PollRequest, StreamQuery, StreamRequest
 from ssgovern.capabilities.polling.changes import Changes, empty_answer, next_changes, with_secrets
 from ssgovern.capabilities.polling.handler import check_poll, open_poll
 from ssgovern.capabilities.polling.poll import Poll
@@ -222,12 +222,12 @@ class _Stream(ProgramStream):
         else:
             self._open(poll, asked)
 
-    async def _admit(self, poll: Poll, asked: PollAllAsk) -> None:
+    async def _admit(self, poll: Poll, request: PollRequest) -> None:
         await poll.admit()
-        self._open(poll, asked)
+        self._open(poll, request)
 
-    def _open(self, poll: Poll, asked: PollAllAsk) -> None:
-        if (changes := open_poll(poll, asked)) is not None:
+    def _open(self, poll: Poll, request: PollRequest) -> None:
+        if (changes := open_poll(poll, request)) is not None:
             self._respond(changes)
         self._is_woken = True
 

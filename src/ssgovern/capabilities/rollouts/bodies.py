@@ -9,10 +9,10 @@ from pydantic import ConfigDict, Field, ValidationError
 from ssgovern.capabilities.rollouts.model import RolloutPlan, Text
 from ssgovern.capabilities.rollouts.states.machine import Command
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.server.api.http.parameters import Ask, Name
+from ssgovern.server.api.http.parameters import Name, RequestBody
 
 
-class RolloutAsk(Ask, RolloutPlan):
+class StartRolloutRequest(RequestBody, RolloutPlan):
     """A new rollout. Give `to` or `config`."""
 
     model_config = ConfigDict(extra="forbid")
@@ -20,7 +20,7 @@ class RolloutAsk(Ask, RolloutPlan):
     comment: Text = ""
 
 
-class RolloutCommandAsk(Ask):
+class RolloutCommandRequest(RequestBody):
     """A command to a service's newest rollout."""
 
     command: Command | Literal["admit"] = Field(
@@ -37,26 +37,26 @@ class RolloutCommandAsk(Ask):
     )
 
 
-class ServiceRolloutAsk(RolloutAsk):
+class ServiceRolloutRequest(StartRolloutRequest):
     """A new rollout of a service. Give `to` or `config`."""
 
     service: Name
 
 
-class ServiceCommandAsk(RolloutCommandAsk):
+class ServiceCommandRequest(RolloutCommandRequest):
     """A command to a service's running rollout."""
 
     service: Name
 
 
-class RolloutApprovalAsk(Ask):
+class RolloutApprovalRequest(RequestBody):
     """The approval of another person's rollout."""
 
     service: Name
     number: int = Field(ge=1, description="the rollout that you have looked at")
 
 
-def parsed[A: Ask](kind: type[A], given: bytes | dict[str, object]) -> A:
+def parsed[A: RequestBody](kind: type[A], given: bytes | dict[str, object]) -> A:
     """Read a request from JSON or from a form's fields. Raises InvalidArgumentError."""
     try:
         if isinstance(given, bytes):

@@ -35,7 +35,7 @@ def _named(request: ApiRequest, service: str) -> ServiceKey:
 
 async def _start(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
-    assert isinstance(body, bodies.ServiceRolloutAsk), "parsed as the operation declares"
+    assert isinstance(body, bodies.ServiceRolloutRequest), "parsed as the operation declares"
     rollout = await operations_for(context, request.scope).start(
         _named(request, body.service), body
     )
@@ -45,9 +45,9 @@ async def _start(context: ApiContext, request: ApiRequest) -> Answer:
 
 async def _command(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
-    if isinstance(body, bodies.RolloutApprovalAsk):
-        body = bodies.ServiceCommandAsk(**body.model_dump(), command="approve")
-    assert isinstance(body, bodies.ServiceCommandAsk), "parsed as the operation declares"
+    if isinstance(body, bodies.RolloutApprovalRequest):
+        body = bodies.ServiceCommandRequest(**body.model_dump(), command="approve")
+    assert isinstance(body, bodies.ServiceCommandRequest), "parsed as the operation declares"
     operations = operations_for(context, request.scope)
     rollout = await operations.command(_named(request, body.service), body)
     note_changed(request.scope, [(rollout.service, wording.title(rollout), body.command)])
@@ -79,7 +79,7 @@ OPERATIONS = (
         errors=(*_STEERING, ErrorCode.UNSUPPORTED_TYPE),
         method="POST",
         guards=(guards.START,),
-        body=bodies.ServiceRolloutAsk,
+        body=bodies.ServiceRolloutRequest,
         anywhere=True,
     ),
     Operation(
@@ -109,7 +109,7 @@ OPERATIONS = (
         errors=_STEERING,
         method="POST",
         guards=tuple(guards.OF_COMMANDS.values()),
-        body=bodies.ServiceCommandAsk,
+        body=bodies.ServiceCommandRequest,
         anywhere=True,
     ),
     Operation(
@@ -121,7 +121,7 @@ OPERATIONS = (
         errors=_STEERING,
         method="POST",
         guards=(guards.OF_COMMANDS["approve"],),
-        body=bodies.RolloutApprovalAsk,
+        body=bodies.RolloutApprovalRequest,
         anywhere=True,
     ),
     Operation(

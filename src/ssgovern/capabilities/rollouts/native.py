@@ -19,11 +19,11 @@ _Run = Callable[[RolloutOperations, ServiceKey, _Call], Awaitable[Rollout | list
 
 
 def _start(do: RolloutOperations, key: ServiceKey, call: _Call) -> Awaitable[Rollout]:
-    return do.start(key, bodies.parsed(bodies.RolloutAsk, call.request.body_json))
+    return do.start(key, bodies.parsed(bodies.StartRolloutRequest, call.request.body_json))
 
 
 def _command(do: RolloutOperations, key: ServiceKey, call: _Call) -> Awaitable[Rollout]:
-    return do.command(key, bodies.parsed(bodies.RolloutCommandAsk, call.request.body_json))
+    return do.command(key, bodies.parsed(bodies.RolloutCommandRequest, call.request.body_json))
 
 
 def _operation(run: _Run, action: str = "read") -> NativeOperation[pb.RolloutRequest]:

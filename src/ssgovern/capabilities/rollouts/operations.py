@@ -82,19 +82,19 @@ class RolloutOperations:
             and awaits_approval_by(rollout, self._caller, self._actor.allows)
         ]
 
-    async def start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> Rollout:
+    async def start(self, key: ServiceKey, request: bodies.StartRolloutRequest) -> Rollout:
         """Start a rollout, and wait a moment for callers to have its first rule.
 
         If the last rollout has the same plan and is running, or has promoted this version, return
         that one.
         """
         with guards.START.admit(self._actor, key, right="read") as permit:
-            rollout = await self._stored(partial(self._start, key, asked))
+            rollout = await self._stored(partial(self._start, key, request))
             permit.detail = wording.title(rollout)
         return rollout
 
-    async def _start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> StoredRollout:
-        service, plan = self._service, preflight.completed(asked)
+    async def _start(self, key: ServiceKey, request: bodies.StartRolloutRequest) -> StoredRollout:
+        service, plan = self._service, preflight.completed(request)
         found = await self._read(key)
         check_service(key.service)
         guards.START.check(self._actor, changed_item(key, plan.config))
@@ -121,7 +121,7 @@ class RolloutOperations:
                 f"instances that lost rollout {last.number} of {key.service} still run: stop them"
             )
         rollout = Rollout(*key, 1 if last is None else last.number + 1, plan, now_ms, now_ms)
-        rollout.setup = RolloutSetup(now_ms, self._caller, asked.comment)
+        rollout.setup = RolloutSetup(now_ms, self._caller, request.comment)
         if last is not None:
             marks = last.marks._replace(cohort=[], last_cohort=[], is_tidy=False)
             rollout.marks = marks._replace(takeover=last.hold)
@@ -137,23 +137,23 @@ class RolloutOperations:
             await self._ledger.archive(last)
         return StoredRollout(0 if found is None else found.version, rollout)
 
-    async def command(self, key: ServiceKey, asked: bodies.RolloutCommandAsk) -> Rollout:
+    async def command(self, key: ServiceKey, request: bodies.RolloutCommandRequest) -> Rollout:
         """Apply a command. The driver carries it out within a second."""
-        guard = guards.OF_COMMANDS[asked.command.removesuffix("-all")]
+        guard = guards.OF_COMMANDS[request.command.removesuffix("-all")]
 
         async def obey() -> StoredRollout:
             found = await self._newest(key)
-            self._check_command(guard, found.rollout, asked)
+            self._check_command(guard, found.rollout, request)
             now_ms = self._service.runtime.wall_ms()
-            if asked.command == "admit":
-                machine.admit(found.rollout, asked.version)
+            if request.command == "admit":
+                machine.admit(found.rollout, request.version)
             else:
-                machine.obey(found.rollout, asked.command, self._caller, now_ms)
+                machine.obey(found.rollout, request.command, self._caller, now_ms)
             return found
 
         with guard.admit(self._actor, key, right="read") as permit:
             rollout = await self._stored(obey)
-            is_admitted = asked.command == "admit"
+            is_admitted = request.command == "admit"
             permit.detail = rollout.marks.admitted[-1] if is_admitted else wording.title(rollout)
         return rollout
 
@@ -171,16 +171,16 @@ class RolloutOperations:
         raise AssertionError("the last try returns or raises")
 
     def _check_command(
-        self, guard: Guard, rollout: Rollout, asked: bodies.RolloutCommandAsk
+        self, guard: Guard, rollout: Rollout, request: bodies.RolloutCommandRequest
     ) -> None:
-        is_approval = asked.command == "approve"
+        is_approval = request.command == "approve"
         item = changed_item(rollout.key, rollout.plan.config)
-        if asked.command == "admit":
+        if request.command == "admit":
             item = changed_item(rollout.key)
             self._actor.check("write", rollout.key)
-        if asked.command != "abort" or not self._may_abort(guard, rollout, item):
+        if request.command != "abort" or not self._may_abort(guard, rollout, item):
             guard.check(self._actor, item)
-        if asked.command == "admit" and self._service.config.is_protected(item):
+        if request.command == "admit" and self._service.config.is_protected(item):
             raise PermissionDeniedError(
                 "the service's rules need approval: let the version in with a rollout to it",
                 action="config-approve",
@@ -190,11 +190,11 @@ class RolloutOperations:
                 "somebody else has to approve your rollout", action="config-approve"
             )
         if (
-            asked.number not in (0, rollout.number)
-            or asked.step not in (None, rollout.step)
-            or asked.stopped not in (None, rollout.can_resume)
+            request.number not in (0, rollout.number)
+            or request.step not in (None, rollout.step)
+            or request.stopped not in (None, rollout.can_resume)
             # The last step keeps its number, and a further `promote` would skip the drain's wait.
-            or (asked.stopped is not None and rollout.is_decided)
+            or (request.stopped is not None and rollout.is_decided)
         ):
             raise RevisionConflictError("the rollout has changed in the meantime: check its status")
 

@@ -23,7 +23,7 @@ from ssgovern.errors import (
 )
 
 Document = dict[str, Any]
-Ask = Callable[[Document], Awaitable[Document]]
+RunQuery = Callable[[Document], Awaitable[Document]]
 
 SUMMARY = "log-summary"
 _FIRST_SLICE_MS = 60_000
@@ -67,7 +67,7 @@ class SlicedSearch:
         self._shown: OrderedDict[object, None] = OrderedDict()
         self.is_done = self._until_ms <= self._since_ms
 
-    async def next_page(self, ask: Ask) -> Document:
+    async def next_page(self, ask: RunQuery) -> Document:
         """Return the next page, which may be empty. Raises the errors of `ask`.
 
         `more` is false if the whole range has been searched, and `progress` is the share that has.
@@ -95,7 +95,7 @@ class SlicedSearch:
         progress = (self.range_ms[1] - next_ms) / (self.range_ms[1] - self._since_ms)
         return {**page, "more": more, "next_until_ms": next_ms, "progress": round(progress, 4)}
 
-    async def _ask_slice(self, ask: Ask) -> tuple[Document, int]:
+    async def _ask_slice(self, ask: RunQuery) -> tuple[Document, int]:
         clock, until_ms = asyncio.get_running_loop().time, self._until_ms
         while True:
             start_ms, began_s = max(self._since_ms, until_ms - self._slice_ms), clock()
@@ -121,7 +121,7 @@ class SlicedSearch:
 
 
 async def search_pages(
-    ask: Ask, kind: str, query: Mapping[str, Any], since_ms: int, until_ms: int
+    ask: RunQuery, kind: str, query: Mapping[str, Any], since_ms: int, until_ms: int
 ) -> AsyncGenerator[Document]:
     """Yield all pages of a `SlicedSearch`. `more` is false only on the last page."""
     search = SlicedSearch(kind, query, (since_ms, until_ms))

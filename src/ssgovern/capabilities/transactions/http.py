@@ -17,7 +17,7 @@ from ssgovern.sdk.transactions.ids import READ
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext, HttpPort
 from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
-from ssgovern.server.api.http.parameters import Ask, Query
+from ssgovern.server.api.http.parameters import Query, RequestBody
 from ssgovern.server.api.http.request import WHO, ApiRequest, actor_of
 
 _NAMESPACE = f"{PREFIX}/namespaces/{{namespace}}"
@@ -37,7 +37,7 @@ class TransactionsQuery(RowLocksQuery):
     stuck: bool = Field(default=False, description="only those that are stuck")
 
 
-class SettleAsk(Ask):
+class SettleRequest(RequestBody):
     """Selects what to settle."""
 
     branch: str = Field(max_length=20, description="a branch's number, or all")
@@ -93,13 +93,13 @@ async def intervene(
 
 async def _intervene(action: str, context: ApiContext, request: ApiRequest) -> Answer:
     namespace, id_ = request.path["namespace"], request.path["id"]
-    body = request.body if isinstance(request.body, SettleAsk) else SettleAsk(branch="")
+    body = request.body if isinstance(request.body, SettleRequest) else SettleRequest(branch="")
     return Answer(
         await intervene(context, request.scope, namespace, id_, action, body.branch, body.if_state)
     )
 
 
-def _intervention(action: str, summary: str, body: type[Ask] | None = None) -> Operation:
+def _intervention(action: str, summary: str, body: type[RequestBody] | None = None) -> Operation:
     return Operation(
         f"{action}Transaction",
         f"{_ONE}/{action}",
@@ -154,5 +154,5 @@ OPERATIONS = (
     ),
     _intervention("retry", "Send a transaction's instructions again now"),
     _intervention("abort", "Undo an open transaction"),
-    _intervention("settle", "Mark a branch as handled by hand", SettleAsk),
+    _intervention("settle", "Mark a branch as handled by hand", SettleRequest),
 )

@@ -95,20 +95,22 @@ class RealAlarmCluster:
 
     async def notices(self, kinds: Sequence[str], since_ms: int) -> Sequence[Notice]:
         """Return the notices of some kinds since a time, in all namespaces."""
-        wanted = bodies.NoticesAsk(kinds=list(kinds), since_ms=since_ms)
+        wanted = bodies.NoticesRequest(kinds=list(kinds), since_ms=since_ms)
         return (await self._ask_node("alarm_notices", wanted, bodies.NoticeList)).notices
 
     async def console_url(self) -> str:
         """Return the address of a node's console, or "" if the node has none."""
         return (
-            await self._ask_node("alarm_notices", bodies.NoticesAsk(), bodies.NoticeList)
+            await self._ask_node("alarm_notices", bodies.NoticesRequest(), bodies.NoticeList)
         ).console_url
 
     async def changes_before(
         self, namespace: str, service: str, at_ms: int, alarm: AlarmEvent | None
     ) -> bodies.ChangeList:
         """Return the recent changes to a service and to the services that it calls."""
-        wanted = bodies.ChangesAsk(namespace=namespace, service=service, at_ms=at_ms, alarm=alarm)
+        wanted = bodies.AlarmChangesRequest(
+            namespace=namespace, service=service, at_ms=at_ms, alarm=alarm
+        )
         return await self._ask_node("alarm_changes", wanted, bodies.ChangeList)
 
     async def _ask_node[R: AlarmRecord](

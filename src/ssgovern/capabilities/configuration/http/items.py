@@ -132,7 +132,7 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer:
 async def secret(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a version of a secret item with its content."""
     body = request.body
-    assert isinstance(body, parameters.ConfigSecretAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigSecretRequest), "parsed as the operation declares"
     key = item_of(request)
     stored = ItemsFor.request(context, request.scope)
     stored.check(guards.REVEAL, key)
@@ -246,7 +246,7 @@ class _Condition(NamedTuple):
 async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish a version of an item."""
     body = request.body
-    assert isinstance(body, parameters.ConfigAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigPublishRequest), "parsed as the operation declares"
     key = item_of(request)
     version = new_version(
         key.service,
@@ -268,7 +268,7 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
 async def restore(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish an earlier version of an item again."""
     body = request.body
-    assert isinstance(body, parameters.ConfigRestoreAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigRestoreRequest), "parsed as the operation declares"
     version = pb.ConfigVersion(
         restores=body.version, comment=body.comment, audience=_audience_of(body.audience)
     )
@@ -286,7 +286,7 @@ async def delete(context: ApiContext, request: ApiRequest) -> Answer:
 async def purge(context: ApiContext, request: ApiRequest) -> Answer:
     """Drop the old versions of an item."""
     body = request.body
-    assert isinstance(body, parameters.ConfigPurgeAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigPurgeRequest), "parsed as the operation declares"
     found = await ItemsFor.request(context, request.scope).purge(item_of(request), body.before)
     return Answer(bodies.ConfigPurged(purged=found.versions, oldest=found.oldest))
 

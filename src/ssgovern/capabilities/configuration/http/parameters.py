@@ -9,7 +9,7 @@ from pydantic import Field
 from ssgovern import limits
 from ssgovern.capabilities.configuration.http.bodies import ConfigAudience, ConfigType
 from ssgovern.sdk.configuration import limits as config_limits
-from ssgovern.server.api.http.parameters import Ask, Name, PageQuery, Query
+from ssgovern.server.api.http.parameters import Name, PageQuery, Query, RequestBody
 
 
 class ConfigItemsQuery(PageQuery):
@@ -104,7 +104,7 @@ Audience = Annotated[
 ]
 
 
-class ConfigAsk(Ask):
+class ConfigPublishRequest(RequestBody):
     """A version to publish. The item keeps the type, description and labels that it omits."""
 
     # The content may hold a secret.
@@ -136,7 +136,7 @@ class ConfigAsk(Ask):
     )
 
 
-class ConfigSecretAsk(Ask):
+class ConfigSecretRequest(RequestBody):
     """Selects the version of a secret item to read."""
 
     version: int = Field(
@@ -158,7 +158,7 @@ class ConfigProposalQuery(ConfigProposalsQuery):
     )
 
 
-class ConfigDecisionAsk(Ask):
+class ConfigDecisionRequest(RequestBody):
     """The approval or refusal of a proposal."""
 
     proposal: int = Field(ge=1, le=limits.REVISION_MAX, description="the proposal's number")
@@ -166,7 +166,7 @@ class ConfigDecisionAsk(Ask):
     comment: Comment = ""
 
 
-class ConfigReleaseItem(Ask):
+class ConfigReleaseItem(RequestBody):
     """The new state of one item in a release."""
 
     name: Name = Field(min_length=1)
@@ -180,7 +180,7 @@ class ConfigReleaseItem(Ask):
     )
 
 
-class ConfigReleaseAsk(Ask):
+class ConfigReleaseRequest(RequestBody):
     """Items to publish atomically."""
 
     # The contents may hold secrets.
@@ -197,7 +197,7 @@ class ConfigReleaseAsk(Ask):
     comment: Comment = ""
 
 
-class ConfigRestoreAsk(Ask):
+class ConfigRestoreRequest(RequestBody):
     """An earlier version to publish again."""
 
     version: int = Field(ge=1, le=limits.REVISION_MAX)
@@ -205,7 +205,7 @@ class ConfigRestoreAsk(Ask):
     audience: Audience = None
 
 
-class ConfigPurgeAsk(Ask):
+class ConfigPurgeRequest(RequestBody):
     """Selects the versions to drop."""
 
     before: int = Field(

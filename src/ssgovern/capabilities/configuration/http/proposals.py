@@ -41,7 +41,7 @@ async def proposal(context: ApiContext, request: ApiRequest) -> Answer:
 async def decision(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish a proposal, or refuse it."""
     body = request.body
-    assert isinstance(body, parameters.ConfigDecisionAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigDecisionRequest), "parsed as the operation declares"
     found = await ItemsFor.request(context, request.scope).decide(
         item_of(request), body.proposal, approve=body.approve, comment=body.comment
     )

@@ -23,7 +23,7 @@ async def release(context: ApiContext, request: ApiRequest) -> Answer:
 async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish items atomically, or roll back an earlier release."""
     body = request.body
-    assert isinstance(body, parameters.ConfigReleaseAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigReleaseRequest), "parsed as the operation declares"
     if bool(body.items) == bool(body.roll_back):
         raise InvalidArgumentError("give either items or a release to roll back", field="items")
     key, stored = item_of(request), ItemsFor.request(context, request.scope)

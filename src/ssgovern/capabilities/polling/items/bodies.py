@@ -9,12 +9,12 @@ from pydantic import Field
 from ssgovern import limits
 from ssgovern.capabilities.polling.services.bodies import ProgramId
 from ssgovern.server.api.http.bodies import Body
-from ssgovern.server.api.http.parameters import Ask, Metadata, Name
+from ssgovern.server.api.http.parameters import Metadata, Name, RequestBody
 
 _ITEMS_MAX = 128
 
 
-class PolledItemAsk(Ask):
+class PolledItemRequest(RequestBody):
     """An item to follow. It need not exist."""
 
     name: Name
@@ -23,7 +23,7 @@ class PolledItemAsk(Ask):
     version: int = Field(default=0, ge=0, lt=1 << 63, description="the version in use; 0 for none")
 
 
-class ItemsState(Ask):
+class ItemsState(RequestBody):
     """A program, and what it has done with the items that it follows."""
 
     name: Name = Field(min_length=1, description="names the program to operators")
@@ -32,7 +32,7 @@ class ItemsState(Ask):
     )
     host: Name = Field(default="", description="its machine; decides which trials include it")
     labels: Metadata = Field(default={}, description="its `version`, `zone` and metadata")
-    items: list[PolledItemAsk] = Field(
+    items: list[PolledItemRequest] = Field(
         default=[], max_length=_ITEMS_MAX, description="none: the program stops following"
     )
     applying: bool = Field(default=False, description="it is still busy with what it has received")
@@ -48,7 +48,7 @@ class ItemsState(Ask):
     )
 
 
-class ItemsPollAsk(ItemsState):
+class ItemsPollRequest(ItemsState):
     """A program, and what it has done with the items that it follows."""
 
     in_audit: ClassVar[bool] = False

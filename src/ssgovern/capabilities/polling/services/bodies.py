@@ -8,7 +8,7 @@ from pydantic import Field
 
 from ssgovern import limits
 from ssgovern.server.api.http.bodies import Body
-from ssgovern.server.api.http.parameters import Ask, Metadata, Name, Query
+from ssgovern.server.api.http.parameters import Metadata, Name, Query, RequestBody
 
 SERVICES_MAX = 256
 """The most services that one program follows."""
@@ -36,7 +36,7 @@ class FollowQuery(Query):
         return bool(self.wait)
 
 
-class FollowedAsk(Ask):
+class PolledServiceRequest(RequestBody):
     """A service to follow."""
 
     service: Name
@@ -51,7 +51,7 @@ class FollowedAsk(Ask):
     )
 
 
-class ServicesState(Ask):
+class ServicesState(RequestBody):
     """A program, and the services that it follows."""
 
     name: Name = Field(min_length=1, description="names the program to operators")
@@ -65,12 +65,12 @@ class ServicesState(Ask):
         "`no-retries:CLIENT` name an exception, and `off:SETTING` a setting that turns both on. "
         "With `full`, it also receives limits, breakers, faults and warm-up, and must obey them",
     )
-    services: list[FollowedAsk] = Field(
+    services: list[PolledServiceRequest] = Field(
         default=[], max_length=SERVICES_MAX, description="none: the program stops following"
     )
 
 
-class FollowAsk(ServicesState):
+class ServicesPollRequest(ServicesState):
     """A program, and everything that it follows."""
 
     in_audit: ClassVar[bool] = False
@@ -276,7 +276,7 @@ class FollowedServices(Body):
     services: list[FollowedService]
 
 
-class ShareReportAsk(Ask):
+class ShareReportRequest(RequestBody):
     """A program's demand for a limit that is divided into shares, in millionths of the limit."""
 
     limit: Digest = Field(description="BLAKE2b of the rule's id")
@@ -285,7 +285,7 @@ class ShareReportAsk(Ask):
     leaves: bool = False
 
 
-class TakeAsk(Ask):
+class TakeQuotaRequest(RequestBody):
     """One call under a limit that is counted call by call, with the program's own estimate."""
 
     counter: Digest = Field(description="BLAKE2b of the call's key, with `limit` as the salt")
@@ -298,7 +298,7 @@ class TakeAsk(Ask):
     taken: int = Field(default=0, ge=0, lt=2**32, description="calls admitted without a request")
 
 
-class SharingAsk(Ask):
+class ShareLimitsRequest(RequestBody):
     """The requests of a polling program for the shared limits of one service."""
 
     in_audit: ClassVar[bool] = False
@@ -306,8 +306,8 @@ class SharingAsk(Ask):
     id: str = Field(min_length=8, max_length=64, description="that of its poll at this node")
     service: Name
     side: Literal["callee", "caller"]
-    reports: list[ShareReportAsk] = Field(default=[], max_length=_BATCH_MAX)
-    takes: list[TakeAsk] = Field(default=[], max_length=_BATCH_MAX)
+    reports: list[ShareReportRequest] = Field(default=[], max_length=_BATCH_MAX)
+    takes: list[TakeQuotaRequest] = Field(default=[], max_length=_BATCH_MAX)
 
 
 class SharedGrant(Body):

@@ -10,7 +10,11 @@ from typing import cast
 
 from ssgovern import limits
 from ssgovern.capabilities.polling.polled_topics import PolledTopics
-from ssgovern.capabilities.polling.services.bodies import SERVICES_MAX, FollowedAsk, ServicesState
+from ssgovern.capabilities.polling.services.bodies import (
+    SERVICES_MAX,
+    PolledServiceRequest,
+    ServicesState,
+)
 from ssgovern.capabilities.polling.services.rendering import ServiceRendering, Variant
 from ssgovern.capabilities.polling.services.shared_service import (
     NO_TRIALS,
@@ -203,7 +207,7 @@ class ServicesFollower(PollingSubscriber):
                 use.follow(None)
                 self.is_due = True
 
-    def change(self, changed: Sequence[FollowedAsk], problem_of: ProblemOf) -> None:
+    def change(self, changed: Sequence[PolledServiceRequest], problem_of: ProblemOf) -> None:
         """Like `update`, but for some services only. Also raises LimitExceededError."""
         for followed in changed:
             if (name := (followed.service, followed.own)) not in self._uses:
@@ -213,7 +217,7 @@ class ServicesFollower(PollingSubscriber):
                 self._uses[_shared(name)] = self._add(followed, problem_of)
             self._note_applied(self._uses[name], followed, has_stayed=True)
 
-    def _note_applied(self, use: _Use, followed: FollowedAsk, *, has_stayed: bool) -> None:
+    def _note_applied(self, use: _Use, followed: PolledServiceRequest, *, has_stayed: bool) -> None:
         """A program that `has_stayed` at this node may name a push before the last one."""
         if use.applied != followed.applied:
             use.applied, self.is_due = followed.applied, True
@@ -308,9 +312,9 @@ class ServicesFollower(PollingSubscriber):
         reported = " ".join(reported_by_poller(features, serves=own))
         self.introduce(state.name, state.host, reported[: limits.RULE_FEATURES_CHARS_MAX])
 
-    def _add(self, asked: FollowedAsk, problem_of: ProblemOf) -> _Use:
-        use = _Use(self, own=asked.own)
-        self._authorize(use, asked.service, problem_of)
+    def _add(self, request: PolledServiceRequest, problem_of: ProblemOf) -> _Use:
+        use = _Use(self, own=request.own)
+        self._authorize(use, request.service, problem_of)
         return use
 
     def _authorize(self, use: _Use, service: str, problem_of: ProblemOf) -> None:

@@ -260,11 +260,11 @@ async def _start(site: Site, call: ConsoleCall) -> Response:
     except RuleSyntaxError as error:
         raise InvalidArgumentError(error.problem, field=name) from None
     try:
-        asked = bodies.parsed(bodies.RolloutAsk, fields)
+        request = bodies.parsed(bodies.StartRolloutRequest, fields)
     except InvalidArgumentError as error:
         # The field's label stands above the message.
         raise InvalidArgumentError(error.message.partition(": ")[2], **error.fields) from None
-    return _told(call, await operations_for(site, call.scope).start(key_of(call), asked))
+    return _told(call, await operations_for(site, call.scope).start(key_of(call), request))
 
 
 async def _start_of_item(site: Site, call: ConsoleCall, key: ServiceKey, item: str) -> Response:
@@ -275,8 +275,8 @@ async def _start_of_item(site: Site, call: ConsoleCall, key: ServiceKey, item: s
         == 1
     ):
         fields["steps"] = [LAST]
-    asked = bodies.parsed(bodies.RolloutAsk, fields)
-    return _told(call, await operations_for(site, call.scope).start(key, asked))
+    request = bodies.parsed(bodies.StartRolloutRequest, fields)
+    return _told(call, await operations_for(site, call.scope).start(key, request))
 
 
 async def _steer(site: Site, call: ConsoleCall) -> Response:
@@ -285,14 +285,14 @@ async def _steer(site: Site, call: ConsoleCall) -> Response:
     fields: dict[str, object] = {"command": command, "number": number_of(call, "n")}
     if command in ("promote", "resume"):
         fields |= {"step": number_of(call, "step"), "stopped": command == "resume"}
-    asked = bodies.parsed(bodies.RolloutCommandAsk, fields)
-    return _told(call, await operations_for(site, call.scope).command(key_of(call), asked))
+    request = bodies.parsed(bodies.RolloutCommandRequest, fields)
+    return _told(call, await operations_for(site, call.scope).command(key_of(call), request))
 
 
 async def _admit(site: Site, call: ConsoleCall) -> Response:
     version = call.query.get("version", "")
-    asked = bodies.parsed(bodies.RolloutCommandAsk, {"command": "admit", "version": version})
-    rollout = await operations_for(site, call.scope).command(key_of(call), asked)
+    request = bodies.parsed(bodies.RolloutCommandRequest, {"command": "admit", "version": version})
+    rollout = await operations_for(site, call.scope).command(key_of(call), request)
     call.queries.forget(("rollout", rollout.key))
     note_changed(call.scope, [(version, "kept out", "admitted")])
     return action_response(

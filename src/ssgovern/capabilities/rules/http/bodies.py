@@ -10,7 +10,7 @@ from ssgovern import limits
 from ssgovern.capabilities.configuration.http.bodies import ReviewWarning
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.http.bodies import Body
-from ssgovern.server.api.http.parameters import Ask, Name, Query
+from ssgovern.server.api.http.parameters import Name, Query, RequestBody
 
 
 class ExplainQuery(Query):
@@ -26,7 +26,7 @@ class ExplainQuery(Query):
     lane: Name = Field(default="", description="the lane that the request is in already")
 
 
-class RulesAsk(Ask):
+class RulesRequest(RequestBody):
     """A rule document to publish."""
 
     in_audit: ClassVar[bool] = False
@@ -42,7 +42,7 @@ class RulesAsk(Ask):
     dry_run: bool = Field(default=False, description="check it, and publish nothing")
 
 
-class SwitchAsk(Ask):
+class SwitchRequest(RequestBody):
     """A switch and its new state."""
 
     service: Name = Field(description="the service, or `*`")
@@ -51,7 +51,7 @@ class SwitchAsk(Ask):
     comment: str = Field(default="", max_length=config_limits.CONFIG_COMMENT_BYTES_MAX)
 
 
-class ConsumerAsk(Ask):
+class ConsumerRequest(RequestBody):
     """A change of one consumer of a gateway."""
 
     in_audit: ClassVar[bool] = False

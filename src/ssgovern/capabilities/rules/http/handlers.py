@@ -104,7 +104,7 @@ async def followers(context: ApiContext, request: ApiRequest) -> Answer:
 async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Check one document, and publish it unless this is a dry run."""
     body = request.body
-    assert isinstance(body, bodies.RulesAsk), "parsed as the operation declares"
+    assert isinstance(body, bodies.RulesRequest), "parsed as the operation declares"
     store = await store_of(context, request, guards.PUBLISH)
     checked = await store.check(body.content)
     if body.dry_run:
@@ -117,7 +117,7 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
 async def switch(context: ApiContext, request: ApiRequest) -> Answer:
     """Turn a switch on or off."""
     body = request.body
-    assert isinstance(body, bodies.SwitchAsk), "parsed as the operation declares"
+    assert isinstance(body, bodies.SwitchRequest), "parsed as the operation declares"
     store = await store_of(context, request, guards.PUBLISH)
     thrown = await store.set_switch(body.service, body.name, on=body.on, comment=body.comment)
     return await _published(context, store, request, thrown.checked, thrown.version)
@@ -142,7 +142,7 @@ async def list_consumers(context: ApiContext, request: ApiRequest) -> Answer:
 async def change_consumer(context: ApiContext, request: ApiRequest) -> Answer:
     """Add or remove a consumer, or one of its keys."""
     body = request.body
-    assert isinstance(body, bodies.ConsumerAsk), "parsed as the operation declares"
+    assert isinstance(body, bodies.ConsumerRequest), "parsed as the operation declares"
     key = None
     if body.action in ("add", "add-key"):
         key = consumers.new_key(context.backend.runtime.random_bytes(consumers.KEY_BYTES))

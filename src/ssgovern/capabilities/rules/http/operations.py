@@ -78,7 +78,7 @@ OPERATIONS = (
         method="POST",
         guards=(guards.PUBLISH,),
         query=AcceptQuery,
-        body=bodies.RulesAsk,
+        body=bodies.RulesRequest,
         body_bytes_max=config_limits.HTTP_CONFIG_BODY_BYTES_MAX,
         anywhere=True,
     ),
@@ -91,7 +91,7 @@ OPERATIONS = (
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
         method="POST",
         guards=(guards.PUBLISH,),
-        body=bodies.SwitchAsk,
+        body=bodies.SwitchRequest,
         anywhere=True,
     ),
     Operation(
@@ -113,7 +113,7 @@ OPERATIONS = (
         method="POST",
         guards=(guards.PUBLISH,),
         query=AcceptQuery,
-        body=bodies.ConsumerAsk,
+        body=bodies.ConsumerRequest,
         anywhere=True,
     ),
 )

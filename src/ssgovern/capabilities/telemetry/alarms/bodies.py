@@ -20,7 +20,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 )
 from ssgovern.capabilities.telemetry.time_ranges import TIME_MS_MAX
 from ssgovern.model import DEFAULT_NAMESPACE, SHARDS, ShardId
-from ssgovern.server.api.http.parameters import Ask, Name, Query
+from ssgovern.server.api.http.parameters import Name, Query, RequestBody
 
 COMMENT_CHARS_MAX = 200
 
@@ -38,7 +38,7 @@ class AlarmHistoryQuery(AlarmsQuery):
     limit: int = Field(default=100, ge=1, le=limits.ALARMS_EVENTS_MAX)
 
 
-class SilenceAsk(Ask):
+class SilenceRequest(RequestBody):
     """A new silence."""
 
     namespace: Name = Field(default=DEFAULT_NAMESPACE, min_length=1)
@@ -93,7 +93,7 @@ class ReceiverTest(AlarmRecord):
     error: str
 
 
-class NoticesAsk(AlarmRecord):
+class NoticesRequest(AlarmRecord):
     """A collector's request for the notices of some kinds."""
 
     kinds: list[str] = Field(default=[])
@@ -109,7 +109,7 @@ class NoticeList(AlarmRecord):
     console_url: str = ""
 
 
-class ChangesAsk(AlarmRecord):
+class AlarmChangesRequest(AlarmRecord):
     """A collector's request for the changes before an alarm of a service."""
 
     namespace: Name = Field(min_length=1)

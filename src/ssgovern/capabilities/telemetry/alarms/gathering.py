@@ -53,7 +53,7 @@ _LISTED_MAX = 50
 
 
 async def notices(
-    service: TelemetryService, cluster_client: ClusterClient, wanted: bodies.NoticesAsk
+    service: TelemetryService, cluster_client: ClusterClient, wanted: bodies.NoticesRequest
 ) -> list[Notice]:
     """Return the oldest notices that a request asks for."""
     if wanted.shards:
@@ -70,7 +70,9 @@ async def notices(
     return found[: limits.ALARMS_NOTICES_MAX]
 
 
-async def _of_all_nodes(cluster_client: ClusterClient, wanted: bodies.NoticesAsk) -> list[Notice]:
+async def _of_all_nodes(
+    cluster_client: ClusterClient, wanted: bodies.NoticesRequest
+) -> list[Notice]:
     by_node = await cluster_client.primaries_of(map(ShardId, range(SHARDS)))
 
     async def ask(node: NodeId) -> bodies.NoticeList:
@@ -90,7 +92,7 @@ async def _of_all_nodes(cluster_client: ClusterClient, wanted: bodies.NoticesAsk
     return [notice for answer in answers.values() for notice in answer.notices]
 
 
-async def _of_shards(registry: RegistryService, wanted: bodies.NoticesAsk) -> list[Notice]:
+async def _of_shards(registry: RegistryService, wanted: bodies.NoticesRequest) -> list[Notice]:
     check_holds(registry.placement, mask_of(wanted.shards))
     held = (registry.state_at(shard).parts.get(CONFIG) for shard in wanted.shards)
     parts = [part for part in held if isinstance(part, Items)]
@@ -151,7 +153,7 @@ def _by(author: str, comment: str) -> list[Bilingual]:
 
 
 async def changes_before(
-    service: TelemetryService, cluster_client: ClusterClient, wanted: bodies.ChangesAsk
+    service: TelemetryService, cluster_client: ClusterClient, wanted: bodies.AlarmChangesRequest
 ) -> bodies.ChangeList:
     """Return the changes before an alarm, ranked as on its page. Raises UnavailableError."""
     query = ChangesQuery(

@@ -31,7 +31,7 @@ async def _history(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def _silence(context: ApiContext, request: ApiRequest) -> Answer:
-    assert isinstance(request.body, bodies.SilenceAsk), "parsed as the operation declares"
+    assert isinstance(request.body, bodies.SilenceRequest), "parsed as the operation declares"
     actor = actor_of(context.access, request.scope)
     return Answer(await _operations(context, request).silence(actor, request.body))
 
@@ -79,7 +79,7 @@ OPERATIONS = (
         errors=(*CHANGING, ErrorCode.REVISION_CONFLICT),
         method="POST",
         guards=(guards.SILENCE,),
-        body=bodies.SilenceAsk,
+        body=bodies.SilenceRequest,
         anywhere=True,
     ),
     Operation(

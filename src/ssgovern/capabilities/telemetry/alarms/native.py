@@ -116,7 +116,7 @@ def _operation(
 
 
 async def _notices(_operations: AlarmOperations, call: _Call) -> bodies.NoticeList:
-    wanted, found = _parsed(bodies.NoticesAsk, call), list[Notice]()
+    wanted, found = _parsed(bodies.NoticesRequest, call), list[Notice]()
     if wanted.kinds:
         # Imported late, so that a node without receivers does not load the rule language.
         from ssgovern.capabilities.telemetry.alarms.gathering import notices
@@ -128,7 +128,9 @@ async def _notices(_operations: AlarmOperations, call: _Call) -> bodies.NoticeLi
 async def _changes(_operations: AlarmOperations, call: _Call) -> bodies.ChangeList:
     from ssgovern.capabilities.telemetry.alarms.gathering import changes_before
 
-    return await changes_before(call.service, call.cluster_client, _parsed(bodies.ChangesAsk, call))
+    return await changes_before(
+        call.service, call.cluster_client, _parsed(bodies.AlarmChangesRequest, call)
+    )
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
@@ -142,7 +144,7 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
         "read", lambda do, call: do.history(_parsed(bodies.AlarmHistoryQuery, call))
     ),
     "silence": _operation(
-        GUARDED, lambda do, call: do.silence(call.actor, _parsed(bodies.SilenceAsk, call))
+        GUARDED, lambda do, call: do.silence(call.actor, _parsed(bodies.SilenceRequest, call))
     ),
     "end_silence": _operation(
         GUARDED, lambda do, call: do.end_silence(call.actor, call.request.name)

@@ -198,7 +198,7 @@ class AlarmOperations:
 
     # --- silences --------------------------------------------------------------------------
 
-    async def silence(self, actor: Actor, wanted: bodies.SilenceAsk) -> AlarmSilence:
+    async def silence(self, actor: Actor, wanted: bodies.SilenceRequest) -> AlarmSilence:
         """Add a silence. Raises PermissionDeniedError, LimitExceededError."""
         check_name("namespace", wanted.namespace)
         if wanted.service != EVERY:

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncGenerator
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.streaming import Ask, Document, SlicedSearch, gaps_of
+from ssgovern.capabilities.telemetry.streaming import Document, RunQuery, SlicedSearch, gaps_of
 from ssgovern.errors import Retry, SsGovernError
 
 _EVERY_S = 1.0
@@ -19,7 +19,7 @@ _TOO_MANY = "lines were skipped, because they come too fast: narrow the search"
 
 
 async def followed(
-    ask: Ask, query: Document, first: Document
+    ask: RunQuery, query: Document, first: Document
 ) -> AsyncGenerator[tuple[list[Document], list[str]]]:
     """Yield new lines, oldest first, with new problems; at first those of the answer `first`."""
     query = {name: value for name, value in query.items() if name not in ("since", "limit")}
@@ -41,7 +41,9 @@ async def followed(
             lines, problems = [], [f"{error.message}; trying again"]
 
 
-async def _since(ask: Ask, query: Document, since_ms: int) -> tuple[list[Document], list[str], int]:
+async def _since(
+    ask: RunQuery, query: Document, since_ms: int
+) -> tuple[list[Document], list[str], int]:
     # The node resolves the range, because this machine's clock may differ.
     now = await ask({"namespace": query["namespace"], "since": "1s", "limit": 1})
     until_ms, lines, problems = now["until_ms"], list[Document](), list[str]()

@@ -39,7 +39,7 @@ from ssgovern.server.api.http.console.site import Page, Site
 
 A = TypeVar("A", bound=TelemetryAnswer)
 T = TypeVar("T")
-_Ask = Callable[["PageVisit"], Coroutine[Any, Any, T]]
+_PageQuery = Callable[["PageVisit"], Coroutine[Any, Any, T]]
 
 TABS = (
     ("topology", ""),
@@ -154,7 +154,7 @@ class PageVisit:
         return self.call.renderer.piece(f"telemetry_{macro}", self.address, *values)
 
 
-async def of_each[T](visits: Sequence[PageVisit], ask: _Ask[T]) -> list[T]:
+async def of_each[T](visits: Sequence[PageVisit], ask: _PageQuery[T]) -> list[T]:
     """Ask for a few namespaces at a time, so that their waits for a busy collector overlap."""
     tasks: list[asyncio.Task[T]] = []
     try:

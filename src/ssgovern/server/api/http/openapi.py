@@ -17,6 +17,7 @@ from ssgovern.server.api.http.operation import HEADERS, Header, Operation
 from ssgovern.server.api.http.parameters import Query
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, STATUSES
 from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, JSON_MEDIA_TYPE, PATCH_MEDIA_TYPE
+from ssgovern.server.api.http.schema_names import PublishedSchemas, schema_name
 from ssgovern.version import __version__
 
 type Json = dict[str, Json] | list[Json] | str | int | float | bool | None
@@ -39,6 +40,7 @@ def openapi_document(operations: Iterable[Operation]) -> dict[str, Json]:
     _, schemas = models_json_schema(
         [*((a, "serialization") for a in answers), *((b, "validation") for b in bodies)],
         ref_template=_REF,
+        schema_generator=PublishedSchemas,
     )
     paths: dict[str, Json] = {}
     for operation in described:
@@ -106,7 +108,7 @@ def _operation(operation: Operation) -> dict[str, Json]:
         media_types = [JSON_MEDIA_TYPE]
         if operation.method == "PATCH":
             media_types.append(PATCH_MEDIA_TYPE)
-        schema = _ref(operation.body.__name__)
+        schema = _ref(schema_name(operation.body.__name__))
         described["requestBody"] = {
             "required": needed or operation.method == "PATCH",
             "content": {media_type: {"schema": schema} for media_type in media_types},

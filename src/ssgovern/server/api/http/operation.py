@@ -92,7 +92,7 @@ class Operation:
     """The right that a caller needs. An operation must state either this or `guards`."""
     action_as_owner: str | None = None
     """The permission required instead of `action` if the request carries a lease."""
-    body: type[parameters.Ask] | None = None
+    body: type[parameters.RequestBody] | None = None
     body_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
     headers: tuple[str, ...] = ()
     """The headers this operation uses, as keys of HEADERS."""

@@ -96,7 +96,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         guards=(OF_CLUSTER["leave"],),
-        body=parameters.NodeAsk,
+        body=parameters.NodeRequest,
     ),
     Operation(
         "stayInCluster",
@@ -107,7 +107,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         guards=(OF_CLUSTER["stay"],),
-        body=parameters.NodeAsk,
+        body=parameters.NodeRequest,
     ),
     Operation(
         "transferShard",
@@ -118,7 +118,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         guards=(OF_CLUSTER["transfer"],),
-        body=parameters.TransferAsk,
+        body=parameters.TransferRequest,
     ),
     Operation(
         "transferController",
@@ -129,7 +129,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         guards=(OF_CLUSTER["transfer_controller"],),
-        body=parameters.NodeAsk,
+        body=parameters.NodeRequest,
     ),
     Operation(
         "changeSettings",
@@ -140,7 +140,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         guards=(OF_CLUSTER["settings"],),
-        body=parameters.SettingsAsk,
+        body=parameters.ClusterSettingsRequest,
     ),
 )
 

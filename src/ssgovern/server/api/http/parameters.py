@@ -233,7 +233,7 @@ class AuditQuery(Query):
 # --- bodies -------------------------------------------------------------------------------
 
 
-class Ask(BaseModel):
+class RequestBody(BaseModel):
     """Base class of request bodies."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False, defer_build=True)
@@ -252,7 +252,7 @@ Id = Annotated[int, Field(ge=1, le=(1 << 31) - 1)]
 Streak = Annotated[int, Field(ge=0, le=limits.CHECK_STREAK_MAX)]
 
 
-class HealthCheckAsk(Ask):
+class HealthCheckRequest(RequestBody):
     """A health check that the registry runs."""
 
     id: str = Field(default="", max_length=limits.CHECK_ID_BYTES_MAX, description="empty: the kind")
@@ -283,14 +283,14 @@ class HealthCheckAsk(Ask):
     state: CheckStateName = Field(default="critical", description="until the first result")
 
 
-class CheckReportAsk(Ask):
+class CheckReportRequest(RequestBody):
     """The result of a TTL check."""
 
     state: CheckStateName = "passing"
     output: str = Field(default="", description="the reason; it is cut if it is long")
 
 
-class InstanceAsk(Ask):
+class InstanceRequest(RequestBody):
     """An instance to register."""
 
     host: str = Field(min_length=1, max_length=limits.HOST_BYTES_MAX)
@@ -308,7 +308,7 @@ class InstanceAsk(Ask):
         default=limits.LEASE_TTL_MS_DEFAULT,
         description="time to live of the lease, which ends without renewal",
     )
-    checks: list[HealthCheckAsk] = Field(
+    checks: list[HealthCheckRequest] = Field(
         default=[],
         max_length=limits.CHECKS_PER_INSTANCE_MAX,
         description="it is unhealthy while one is critical",
@@ -321,7 +321,7 @@ class InstanceAsk(Ask):
     )
 
 
-class NewInstanceAsk(InstanceAsk):
+class NewInstanceRequest(InstanceRequest):
     """An instance to register, with an optional id."""
 
     id: str = Field(
@@ -329,7 +329,7 @@ class NewInstanceAsk(InstanceAsk):
     )
 
 
-class PatchAsk(Ask):
+class InstancePatchRequest(RequestBody):
     """A merge patch for an instance (RFC 7396); omitted fields stay unchanged."""
 
     null_is_absent = False
@@ -353,7 +353,7 @@ class PatchAsk(Ask):
     )
 
 
-class RenewalAsk(Ask):
+class RenewalRequest(RequestBody):
     """One lease to renew."""
 
     in_audit = False
@@ -364,15 +364,15 @@ class RenewalAsk(Ask):
     lease: str = Field(max_length=limits.HTTP_LEASE_CHARS_MAX, description="the token of the lease")
 
 
-class RenewalsAsk(Ask):
+class RenewalBatchRequest(RequestBody):
     """Leases to renew."""
 
     in_audit = False
 
-    leases: list[RenewalAsk] = Field(max_length=limits.HTTP_RENEWALS_MAX)
+    leases: list[RenewalRequest] = Field(max_length=limits.HTTP_RENEWALS_MAX)
 
 
-class DrainAsk(Ask):
+class DrainRequest(RequestBody):
     """How to take an instance out of traffic."""
 
     timeout_ms: int = Field(
@@ -390,20 +390,20 @@ class DrainAsk(Ask):
     )
 
 
-class NodeAsk(Ask):
+class NodeRequest(RequestBody):
     """A node of the cluster."""
 
     node: Id
 
 
-class TransferAsk(Ask):
+class TransferRequest(RequestBody):
     """A shard and its next primary."""
 
     shard: int = Field(ge=0, lt=SHARDS)
     to: Id = Field(description="id of the node")
 
 
-class SettingsAsk(Ask):
+class ClusterSettingsRequest(RequestBody):
     """Settings of the cluster; omitted fields stay unchanged."""
 
     copies: int | None = Field(default=None, ge=1, le=100)

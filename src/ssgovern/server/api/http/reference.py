@@ -17,6 +17,7 @@ from pydantic import BaseModel
 from ssgovern.server.api.http.operation import HEADERS, Operation
 from ssgovern.server.api.http.operations import DOCUMENT_PATH
 from ssgovern.server.api.http.problems import STATUSES
+from ssgovern.server.api.http.schema_names import PublishedSchemas
 from ssgovern.version import __version__
 
 REFERENCE_PATH = "/docs"
@@ -73,7 +74,8 @@ def _article(operation: Operation, types: dict[str, _Schema]) -> str:
     """Describe an operation, and add the types that its fields name to `types`."""
 
     def fields(title: str, model: type[BaseModel]) -> str:
-        types.update((schema := model.model_json_schema()).get("$defs", {}))
+        schema = model.model_json_schema(schema_generator=PublishedSchemas)
+        types.update(schema.get("$defs", {}))
         return _fields(title, schema)
 
     head = (

@@ -25,7 +25,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Reach
 from ssgovern.model.hosts import address_in, counted_as
-from ssgovern.server.api.http.parameters import Ask
+from ssgovern.server.api.http.parameters import RequestBody
 from ssgovern.server.api.http.problems import RefusedError
 from ssgovern.server.service.access import Access, Principal
 from ssgovern.server.service.audit import Changed
@@ -304,7 +304,7 @@ def actor_of(access: Access | None, scope: Scope, path: str = "") -> Actor:
     )
 
 
-def wanted_of(body: Ask) -> list[Changed]:
+def wanted_of(body: RequestBody) -> list[Changed]:
     """Return the values that a body sets, for the audit. A body with a secret yields none."""
     if not body.in_audit:
         return []

@@ -26,7 +26,7 @@ def test_a_posted_notice_is_listed_once_while_it_is_recent() -> None:
             fields: Any = {"kind": "rollouts", "namespace": "prod", "title": ("x", "y")}
             notice = Notice(id=id_, time_ms=now_ms - age_ms, **fields)
             await AlarmOperations(node[0], node[1], None).notify(notice)
-        wanted = bodies.NoticesAsk(kinds=["rollouts"], since_ms=now_ms)
+        wanted = bodies.NoticesRequest(kinds=["rollouts"], since_ms=now_ms)
         return await gathering.notices(node[0], node[1], wanted)
 
     assert [notice.id for notice in asyncio.run(listed())] == ["a", "b"]

@@ -112,7 +112,7 @@ class _AlarmActions:
                 raise InvalidArgumentError(
                     call.renderer.say("telemetry_alarm_star_all"), field=field
                 )
-        wanted = bodies.SilenceAsk(
+        wanted = bodies.SilenceRequest(
             namespace=namespace,
             service=given["service"][: limits.NAME_CHARS_MAX],
             name=given["name"][: limits.NAME_CHARS_MAX],

@@ -159,14 +159,14 @@ async def transfer_controller(context: ApiContext, request: ApiRequest) -> Answe
 
 
 def _node(request: ApiRequest) -> int:
-    assert isinstance(request.body, parameters.NodeAsk), "the operation declares this type"
+    assert isinstance(request.body, parameters.NodeRequest), "the operation declares this type"
     return request.body.node
 
 
 async def transfer(context: ApiContext, request: ApiRequest) -> Answer:
     """Make a node the primary of a shard."""
     body = request.body
-    assert isinstance(body, parameters.TransferAsk), "the operation declares this type"
+    assert isinstance(body, parameters.TransferRequest), "the operation declares this type"
     wanted = native_pb2.TransferShard(shard=body.shard, to=body.to)
     return await _command(context, request, native_pb2.ClusterCommandRequest(transfer=wanted))
 
@@ -174,7 +174,7 @@ async def transfer(context: ApiContext, request: ApiRequest) -> Answer:
 async def settings(context: ApiContext, request: ApiRequest) -> Answer:
     """Change settings of the cluster."""
     body = request.body
-    assert isinstance(body, parameters.SettingsAsk), "the operation declares this type"
+    assert isinstance(body, parameters.ClusterSettingsRequest), "the operation declares this type"
     changes = body.model_dump(exclude_none=True)
     if not changes:
         raise InvalidArgumentError("no setting was given", field="body")

@@ -79,7 +79,7 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
     The response lists the subscribers that did not confirm in time.
     """
     body = request.body
-    assert isinstance(body, parameters.DrainAsk), "the operation declares this type"
+    assert isinstance(body, parameters.DrainRequest), "the operation declares this type"
     request.give_time(body.timeout_ms + 4 * limits.HTTP_FORWARD_MS)
     actor, target = writes.target_of(context, request, DRAIN)
     may_read = actor.allows("read", target.key)

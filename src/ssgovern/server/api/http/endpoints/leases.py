@@ -109,7 +109,7 @@ async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -
 async def renew_many(context: ApiContext, request: ApiRequest) -> Answer:
     """Renew leases of any services; one that fails does not affect the others."""
     body = request.body
-    assert isinstance(body, parameters.RenewalsAsk), "the operation declares this type"
+    assert isinstance(body, parameters.RenewalBatchRequest), "the operation declares this type"
     wanted = [
         (
             valid_key(renewal.namespace, renewal.group, renewal.service),

@@ -56,19 +56,19 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 async def register(context: ApiContext, request: ApiRequest) -> Answer:
     """Register an instance under the id in the path; it replaces an instance with that id."""
     body = request.body
-    assert isinstance(body, parameters.InstanceAsk), "the operation declares this type"
+    assert isinstance(body, parameters.InstanceRequest), "the operation declares this type"
     return await _register(context, request, body, request.path["id"])
 
 
 async def register_new(context: ApiContext, request: ApiRequest) -> Answer:
     """Register an instance under the id in the body."""
     body = request.body
-    assert isinstance(body, parameters.NewInstanceAsk), "the operation declares this type"
+    assert isinstance(body, parameters.NewInstanceRequest), "the operation declares this type"
     return await _register(context, request, body, body.id or instance_id(body.host, body.port))
 
 
 async def _register(
-    context: ApiContext, request: ApiRequest, body: parameters.InstanceAsk, name: str
+    context: ApiContext, request: ApiRequest, body: parameters.InstanceRequest, name: str
 ) -> Answer:
     key = key_of(request)
     check_instance_id(name)
@@ -124,7 +124,7 @@ async def _register(
     return Answer(registered, str(revision))
 
 
-def _check_of(body: parameters.HealthCheckAsk) -> model_pb2.Check:
+def _check_of(body: parameters.HealthCheckRequest) -> model_pb2.Check:
     return model_pb2.Check(
         **body.model_dump(exclude={"id", "kind", "state"}),
         id=body.id or body.kind,
@@ -136,7 +136,7 @@ def _check_of(body: parameters.HealthCheckAsk) -> model_pb2.Check:
 async def report_check(context: ApiContext, request: ApiRequest) -> Answer:
     """Set the result of a TTL check and restart its timer."""
     body = request.body
-    assert isinstance(body, parameters.CheckReportAsk), "the operation declares this type"
+    assert isinstance(body, parameters.CheckReportRequest), "the operation declares this type"
     name, state = request.path["id"], CheckState[body.state.upper()]
     check_instance_id(name)
     instance = await leases.registrar_of(context.backend).report_check(
@@ -170,7 +170,7 @@ _NONE = native_pb2.Condition(none=True)
 async def update(context: ApiContext, request: ApiRequest) -> Answer:
     """Change fields of an instance."""
     body = request.body
-    assert isinstance(body, parameters.PatchAsk), "the operation declares this type"
+    assert isinstance(body, parameters.InstancePatchRequest), "the operation declares this type"
     actor, target = target_of(context, request, UPDATE, _change_of(body))
     if not body.model_fields_set:
         raise InvalidArgumentError("no field to change was given", field="body")
@@ -188,7 +188,7 @@ async def update(context: ApiContext, request: ApiRequest) -> Answer:
     )
 
 
-def _change_of(body: parameters.PatchAsk) -> native_pb2.InstanceChange:
+def _change_of(body: parameters.InstancePatchRequest) -> native_pb2.InstanceChange:
     given = body.model_fields_set
     status = model_pb2.Status.Name(STATUS_NAMES.index(body.status))
     wanted = native_pb2.InstanceChange(
