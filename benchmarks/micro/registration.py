@@ -29,7 +29,7 @@ from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.components import make_part
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.server.node.membership.sole import SoleMembership
+from ssgovern.server.node.membership.standalone import StandaloneMembership
 from ssgovern.server.node.push_driver import PushDriver
 from ssgovern.server.node.session_driver import SessionDriver
 from ssgovern.server.node.shards.applier import Applier
@@ -90,7 +90,7 @@ class Path:
         logs = [ShardLog(ShardId(shard), ORIGIN) for shard in range(SHARDS)]
         shards = HostedShards(node, Metadata(), states, logs, {}, exclusive=True)
         identity = Identity(bytes(16), node, bytes(16))
-        membership = SoleMembership("", identity, cast("Disk", None), shards, EMPTY_ACCESS)
+        membership = StandaloneMembership("", identity, cast("Disk", None), shards, EMPTY_ACCESS)
         self.log = LogDriver(cast("Wal", NoDiskWal()), shards.primaries, node, failpoint=_pass)
         table = SessionTable(SessionTiming(), Protection(ProtectionPolicy()))
         self.registry = RegistryService(states, table, self.log, lambda: 0, ShardPlacement(shards))

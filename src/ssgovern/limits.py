@@ -947,17 +947,17 @@ FOREIGN_OPEN_WAIT_MS = 10_000
 """How long a starting node keeps these ports closed while some shard does not answer."""
 UNFIT_PATIENCE_MS = 2_000
 """How long a node is unfit before its ports send clients away, which a slow election must not."""
-DISMISSAL_PAUSE_MS_MIN = 10_000
+EVICTION_PAUSE_MS_MIN = 10_000
 """The shortest pause before an unfit node sends a client that has returned away again."""
-DISMISSAL_PAUSE_MS_MAX = 600_000
+EVICTION_PAUSE_MS_MAX = 600_000
 """A client that returns to an unfit node may stay as long as the fault has lasted, up to this."""
-DISMISSAL_AGE_MS = 3_000
+EVICTION_AGE_MS = 3_000
 """A new connection stays this long, so that a starting application finishes its first reads."""
-DISMISSAL_RETRY_MS = 3_000
+EVICTION_RETRY_MS = 3_000
 """An unfit node that sent a Eureka client away also rejects its retries within this time."""
-DISMISSALS_PER_CHECK_MAX = 500
+EVICTIONS_PER_CHECK_MAX = 500
 """Connections that one port of an unfit node sends away at once. The rest follow later."""
-DISMISSALS_KEPT = 100_000
+EVICTIONS_KEPT = 100_000
 """How many clients a port remembers having sent away. The oldest is forgotten first."""
 FOREIGN_OWN_WRITE_MS = 1_000
 """How long a read waits for a write that was made through this node to appear in the node's local

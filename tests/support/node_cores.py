@@ -186,7 +186,7 @@ class Rig:
 
     # --- Proposer --------------------------------------------------------------------------
 
-    def check_room(self, entries: int, size_bytes: int) -> None:
+    def check_capacity(self, entries: int, size_bytes: int) -> None:
         if len(self.queue) + entries > self.room:
             raise OverloadedError("full")
 

@@ -44,11 +44,11 @@ from ssgovern.server.health.placement import health_of
 from ssgovern.server.service import validation
 from ssgovern.server.service.access import Access
 from ssgovern.server.service.audit import Audit
-from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.health import TargetPolicy
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.server.service.search import find
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import error_from_message, instance_from_wire, key_from_wire, key_to_wire
@@ -553,8 +553,8 @@ class Site:
         }
 
     @property
-    def fitness(self) -> Fitness:
-        return Fitness(float)
+    def serving_status(self) -> ServingStatus:
+        return ServingStatus(float)
 
     def has_caught_up(self) -> bool:
         return True

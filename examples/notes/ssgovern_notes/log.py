@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ssgovern.core.registry.parts import Described, Part
+from ssgovern.core.registry.parts import EntryDescription, Part
 from ssgovern.core.registry.topics import Topic
 from ssgovern.model import LogPosition, Outcome, ServiceKey
 from ssgovern.model.topics import topic_of
@@ -38,9 +38,11 @@ class Notes(Part):
         return Outcome(encoded=topic.documents[NOTE].encoded)
 
     @staticmethod
-    def describe(body: bytes) -> Described:
+    def describe(body: bytes) -> EntryDescription:
         entry = json.loads(body)
-        return Described(ServiceKey(*entry["service"]), f"noted by {entry['by'] or 'somebody'}")
+        return EntryDescription(
+            ServiceKey(*entry["service"]), f"noted by {entry['by'] or 'somebody'}"
+        )
 
     def _put(self, topic: Topic[Note], revision: int, body: bytes) -> None:
         note = Note(encode(model_pb2.Document(id=NOTE, body=body)))

@@ -16,11 +16,11 @@ from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.operating import delivery
 from ssgovern.server.api.home.requests import Home
 from ssgovern.server.node.node import Node
-from ssgovern.server.service.absences import Absences
 from ssgovern.server.service.applied import AppliedPositions
-from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.min_positions import MinPositions
+from ssgovern.server.service.offline_subscribers import OfflineSubscribers
 from ssgovern.server.service.relayed_topic import RelayedTopic
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern_sim.taps import Method, Taps
 
 
@@ -48,7 +48,7 @@ def wait_trusts_the_copy(taps: Taps) -> None:
 
 def wait_ignores_held(taps: Taps) -> None:
     """A wait does not count a client whose subscription is waiting for its copy."""
-    _ignore(taps, Absences, "add")
+    _ignore(taps, OfflineSubscribers, "add")
 
 
 def wait_ends_at_the_fence(taps: Taps) -> None:
@@ -105,17 +105,17 @@ def stays_on_a_dropped_shard(taps: Taps) -> None:
 def relays_while_unfit(taps: Taps) -> None:
     """A node without a majority accepts relayed subscriptions."""
 
-    def make(check_room: Method) -> object:
+    def make(check_capacity: Method) -> object:
         def careless(home: Home, *arguments: object) -> None:
-            fitness, home._fitness = home._fitness, Fitness(lambda: 0.0)
+            serving_status, home._serving_status = home._serving_status, ServingStatus(lambda: 0.0)
             try:
-                check_room(home, *arguments)
+                check_capacity(home, *arguments)
             finally:
-                home._fitness = fitness
+                home._serving_status = serving_status
 
         return careless
 
-    taps.replace(Home, "_check_room", make)
+    taps.replace(Home, "_check_capacity", make)
 
 
 def lists_beyond_rights(taps: Taps) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from ssgovern.core.registry.protection import Protection
 from ssgovern.core.registry.sessions import Connection, ServerSession, SessionCounts, SessionTable
-from ssgovern.core.registry.snapshot import Captured, capture
+from ssgovern.core.registry.snapshot import CapturedShard, capture
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.topics import CatchUp, TopicChange
 from ssgovern.core.replication.proposals import NO_WAITER, Waiter
@@ -48,7 +48,7 @@ def retry_failed_sync(taps: Taps) -> None:
 def snapshot_misses_newest(taps: Taps) -> None:
     """A snapshot lacks the instance that was added last to each service."""
 
-    def lagging(state: ShardState) -> Captured:
+    def lagging(state: ShardState) -> CapturedShard:
         captured = capture(state)
         services = (service._replace(entries=service.entries[:-1]) for service in captured.services)
         return captured._replace(services=tuple(services))

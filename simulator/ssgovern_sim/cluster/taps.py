@@ -37,7 +37,7 @@ class ClusterTaps:
         taps.after(SessionTable, "open", self._session_opened)
         taps.after(SessionTable, "touch", self._session_touched)
         taps.after(SessionTable, "set_quiet", self._session_quiet)
-        taps.after(SessionTable, "rouse", self._session_roused)
+        taps.after(SessionTable, "request_heartbeat", self._heartbeat_requested)
         taps.before(SessionTable, "detach", self._session_detached)
         taps.before(RegistryService, "end_session", self._session_ends)
         taps.after(ClientMap, "apply", self._client_map)
@@ -142,12 +142,12 @@ class ClusterTaps:
             watch.judge.on_quiet(session, wanted=wanted)
             self._checker.counts["quiet heartbeat"] += bool(session.quiet_ms)
 
-    def _session_roused(
+    def _heartbeat_requested(
         self, process: Process, table: SessionTable, session: ServerSession, now_ms: float
     ) -> None:
         watch = self._watch(process)
         if watch is not None:
-            watch.judge.on_roused(session)
+            watch.judge.on_heartbeat_requested(session)
 
     def _session_detached(
         self,

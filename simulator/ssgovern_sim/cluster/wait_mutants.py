@@ -7,28 +7,29 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ssgovern.server.service.absences import Absences, Cause
 from ssgovern.server.service.applied import AppliedPositions
 from ssgovern.server.service.min_positions import MinPositions
+from ssgovern.server.service.offline_subscribers import Cause, OfflineSubscribers
 from ssgovern_sim.taps import Method, Taps
 
 
 def _without_doubt(taps: Taps, ignored: Cause) -> None:
-    doubts = Absences.doubts
+    doubts = OfflineSubscribers.doubts
 
-    def others(absences: Absences, now_s: float) -> list[Cause]:
-        return [cause for cause in doubts(absences, now_s) if cause != ignored]
+    def others(offline_subscribers: OfflineSubscribers, now_s: float) -> list[Cause]:
+        return [cause for cause in doubts(offline_subscribers, now_s) if cause != ignored]
 
-    taps.replace(Absences, "doubts", lambda _: others)
+    taps.replace(OfflineSubscribers, "doubts", lambda _: others)
 
 
-def _without_absentees(taps: Taps, ignored: Cause) -> None:
+def _without_offline_subscribers(taps: Taps, ignored: Cause) -> None:
     def make(counts: Method) -> object:
-        return lambda absences, absentee, now_s: (
-            absentee.cause != ignored and counts(absences, absentee, now_s)
+        return lambda offline_subscribers, offline_subscriber, now_s: (
+            offline_subscriber.cause != ignored
+            and counts(offline_subscribers, offline_subscriber, now_s)
         )
 
-    taps.replace(Absences, "counts", make)
+    taps.replace(OfflineSubscribers, "counts", make)
 
 
 def forgets_the_restart(taps: Taps) -> None:
@@ -58,12 +59,12 @@ def ignores_overload(taps: Taps) -> None:
 
 def ignores_refused_programs(taps: Taps) -> None:
     """A wait does not count the polling programs for which a node has no room."""
-    _without_absentees(taps, "full")
+    _without_offline_subscribers(taps, "full")
 
 
 def ignores_moving_clients(taps: Taps) -> None:
     """A wait does not count the clients that a node has refused to relay for, or has sent away."""
-    _without_absentees(taps, "moving")
+    _without_offline_subscribers(taps, "moving")
 
 
 def never_finds_elsewhere(taps: Taps) -> None:

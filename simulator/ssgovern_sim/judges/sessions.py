@@ -82,7 +82,7 @@ class SessionsJudge:
         else:
             self._quiet.pop(session.id, None)
 
-    def on_roused(self, session: ServerSession) -> None:
+    def on_heartbeat_requested(self, session: ServerSession) -> None:
         if session.id in self._quiet:
             silent_ms = self.running_ms() - self._last_seen[session.id]
             extra_ms = max(0.0, silent_ms - self._session.heartbeat_interval_ms)

@@ -117,7 +117,7 @@ def server(
     source = "" if config_file is None else str(config_file)
     if check:
         from ssgovern.cli.cluster.stored_id import id_in
-        from ssgovern.server.node.enrolment import founder_id, with_id
+        from ssgovern.server.node.bootstrap import founder_id, with_id
         from ssgovern.server.node.start_check import check_start
 
         own = config
@@ -161,7 +161,7 @@ def run_server(
     """Run a node, or a machine's nodes, until SIGTERM or Ctrl-C."""
     from ssgovern.compiled import HOT_PATH
     from ssgovern.runtime.real import RealRuntime
-    from ssgovern.server.node.enrolment import Enrolment, with_id
+    from ssgovern.server.node.bootstrap import NodeBootstrap, with_id
     from ssgovern.server.node.logs import set_up_logs
     from ssgovern.server.node.process import run
 
@@ -176,7 +176,7 @@ def run_server(
     _introduce_to_container(config)
 
     async def first_id() -> int:
-        return await Enrolment(config, RealRuntime(), progress.on_progress).first_id()
+        return await NodeBootstrap(config, RealRuntime(), progress.on_progress).first_id()
 
     def on_ready(nodes: list[NodeReady]) -> None:
         progress.end()

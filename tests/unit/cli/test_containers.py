@@ -28,9 +28,9 @@ from ssgovern.cli.app import LazyGroup, app
 from ssgovern.cli.options import Target
 from ssgovern.errors import ConfigError
 from ssgovern.runtime.container import cores_max, describe_probe, memory_bytes_max
+from ssgovern.server.node.bootstrap import founder_id, with_id
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.load import load_config
-from ssgovern.server.node.enrolment import founder_id, with_id
 from ssgovern.server.node.tls.requirement import credential_hosts, require_tls
 
 ROOT = Path(__file__).parents[3]

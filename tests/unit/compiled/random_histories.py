@@ -33,7 +33,7 @@ from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.components import make_part
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.server.node.membership.sole import SoleMembership
+from ssgovern.server.node.membership.standalone import StandaloneMembership
 from ssgovern.server.node.session_driver import SessionDriver
 from ssgovern.server.node.shards.applier import Applier
 from ssgovern.server.node.shards.host import ShardHost
@@ -206,7 +206,7 @@ class HistoryNode:
         self.loop = cast("SteppedLoop", asyncio.get_running_loop())
         self.shards = shards = _hosted()
         identity = Identity(bytes(16), NODE, bytes(16))
-        membership = SoleMembership("", identity, cast("Any", None), shards, EMPTY_ACCESS)
+        membership = StandaloneMembership("", identity, cast("Any", None), shards, EMPTY_ACCESS)
         self.wal = RecordingWal()
         self.log = LogDriver(
             cast("Any", self.wal), shards.primaries, NODE, failpoint=lambda _: None

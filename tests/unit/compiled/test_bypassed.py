@@ -16,13 +16,13 @@ from ssgovern_sim.taps import Taps
 
 pytestmark = pytest.mark.usefixtures("twins")
 
-ONCE_PER_STREAK = {
+ONCE_PER_BATCH = {
     "Access.allows",
     "Access.check",
     "ClusterSettings.apply_version",
     "LogDriver._wake",
     "NativeServer.now_ms",
-    "PendingEnds.take_one",
+    "PendingSessionEnds.take_one",
     "RegistryService._end_first",
     "SessionTable.claim",
     "SessionTable.touch",
@@ -59,7 +59,7 @@ def test_the_list_of_bypassed_functions_is_complete() -> None:
             expected = calls_in(seed)
         found = calls_in(seed)
         bypassed |= {name for name, count in expected.items() if found.get(name, 0) < count}
-    assert sorted(bypassed - BYPASSED - ONCE_PER_STREAK - compiled.handled_calls().keys()) == []
+    assert sorted(bypassed - BYPASSED - ONCE_PER_BATCH - compiled.handled_calls().keys()) == []
 
 
 def test_a_bug_planted_in_bypassed_code_takes_effect() -> None:

@@ -219,9 +219,9 @@ def test_a_quiet_heartbeat_renews_the_whole_grant(run: Run) -> None:
         grant = native_pb2.HeartbeatResponse.FromString(node.server.heartbeat_body)
         grant.quiet_ms = sessions.quiet_ms
         expected = encode_frame(Kind.RESPONSE, MessageType.HEARTBEAT, 1, grant.SerializeToString())
-        for is_roused in (False, False, True):
-            if is_roused:
-                sessions.rouse(session, node.server.now_ms())
+        for is_requested in (False, False, True):
+            if is_requested:
+                sessions.request_heartbeat(session, node.server.now_ms())
             client.socket.sendall(request(MessageType.HEARTBEAT, 1, only_follows))
             async with asyncio.timeout(20):
                 assert await asyncio.get_running_loop().sock_recv(client.socket, 99) == expected

@@ -53,8 +53,8 @@ from ssgovern.server.api.http.context import HttpPort
 from ssgovern.server.api.http.endpoints.listing import Primaries
 from ssgovern.server.api.http.request import actor_of
 from ssgovern.server.service.access import INTERNAL, has_by_role
-from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.guards import Actor, Guard, Permit
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_from_wire, key_to_wire, reach_to_wire
@@ -103,7 +103,7 @@ class ItemsFor:
     _actor: Actor
     _on_written: Callable[[ServiceKey, int], None] | None = None
     _to_read: str | Guard = READ
-    _fitness: Fitness | None = None
+    _serving_status: ServingStatus | None = None
     """Set for the clients of other registries, which do not wait for a primary as the SDK does."""
     _workers: WorkerQueue | None = None
     accepted: Sequence[str] = ()
@@ -123,7 +123,7 @@ class ItemsFor:
         `operation` is audited instead, if an item only stores something of the protocol's own.
         """
         actor, backend = context.actor(caller, operation), context.backend
-        return cls(backend, actor, context.item_cache.note_write, READ, backend.fitness)
+        return cls(backend, actor, context.item_cache.note_write, READ, backend.serving_status)
 
     def reading_with(self, action: str | Guard) -> ItemsFor:
         """Read with another right than `config-read`, such as a publisher's look at an item."""
@@ -170,9 +170,9 @@ class ItemsFor:
         """Raise unless the caller may read a secret item's content, and audit that it does."""
         if self._actor.access is not None:
             permit = self.check_secret(key, labels)
-            if self._fitness is not None and self._actor.access.enforced:
+            if self._serving_status is not None and self._actor.access.enforced:
                 most_s = self._backend.services[CONFIG].secrets_unfit_s
-                if self._fitness.unfit_s > most_s:
+                if self._serving_status.unfit_s > most_s:
                     raise UnavailableError(
                         f"this node may have missed revoked rights for over {most_s} s"
                         " (config.secrets_unfit_s), so it serves no secrets: ask another"
@@ -531,8 +531,8 @@ class ItemsFor:
 
     @property
     def _cluster(self) -> ClusterClient:
-        if self._fitness is not None:
-            self._fitness.check_not_alone()
+        if self._serving_status is not None:
+            self._serving_status.check_not_alone()
         return self._backend.cluster_client
 
     @property

@@ -46,7 +46,7 @@ from ssgovern.capabilities.configuration.releasing.preparing import (
     describe_release,
 )
 from ssgovern.capabilities.configuration.validating.formats import claim_on
-from ssgovern.core.registry.parts import Described, Part
+from ssgovern.core.registry.parts import EntryDescription, Part
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -94,26 +94,26 @@ class Items(Part):
                 raise AssertionError(f"{at!r}: unknown kind of configuration entry")
 
     @staticmethod
-    def describe(body: bytes) -> Described:
+    def describe(body: bytes) -> EntryDescription:
         entry = pb.ConfigEntry.FromString(body)
         match entry.WhichOneof("change"):
             case "resealed":
-                return Described(key_from_wire(entry.resealed.item), "versions encrypted")
+                return EntryDescription(key_from_wire(entry.resealed.item), "versions encrypted")
             case "purged":
-                return Described(key_from_wire(entry.purged.item), "old versions purged")
+                return EntryDescription(key_from_wire(entry.purged.item), "old versions purged")
             case "release":
                 return describe_release(entry.release)
             case "decided":
                 decided = entry.decided
                 verb = "refused" if decided.refused else "approved"
                 summary = f"proposal {decided.proposal} {verb} by {decided.author}"
-                return Described(key_from_wire(decided.item), summary)
+                return EntryDescription(key_from_wire(decided.item), summary)
             case kind:
                 published = entry.proposed if kind == "proposed" else entry.published
                 verb = "deleted" if published.version.deleted else "published"
                 verb = f"proposed to be {verb}" if kind == "proposed" else verb
                 by = f" by {published.version.author}" if published.version.author else ""
-                return Described(key_from_wire(published.item), f"{verb}{by}")
+                return EntryDescription(key_from_wire(published.item), f"{verb}{by}")
 
     def _published(self, revision: int, time_ms: int, entry: pb.ConfigPublished) -> Outcome:
         """Add a version, unless it is rejected or changes nothing."""
@@ -290,7 +290,7 @@ class Items(Part):
             )
             self._close(key, proposal, replaced, kept)
         try:
-            self.proposals.check_room(key)
+            self.proposals.check_capacity(key)
         except LimitExceededError as error:
             return Outcome(error=error)
         version.proposal = version.revision = revision

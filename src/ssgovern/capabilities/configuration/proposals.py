@@ -86,7 +86,7 @@ class Proposals:
                 if proposal.closed_at_ms + kept.age_ms < time_ms:
                     self.remove(item, proposal.number)
 
-    def check_room(self, key: ServiceKey) -> None:
+    def check_capacity(self, key: ServiceKey) -> None:
         """Raise LimitExceededError if the item already has the maximum number of proposals."""
         limit = limits.CONFIG_PROPOSALS_MAX
         if len(self._by_item.get(key, ())) >= limit:

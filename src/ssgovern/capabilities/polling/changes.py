@@ -75,7 +75,7 @@ def next_changes(poll: Poll) -> Changes | None:
         is_urgent = services.has_sent_urgent or services.is_awaited or poll.is_first or is_lost
         is_quiet = has_items and poll.problem is None and not is_urgent
         return _answer(poll, lists, contents, has_only_additions=is_quiet)
-    if poll.programs.moves.is_due(services):
+    if poll.programs.rebalancer.is_due(services):
         return _answer(poll, move=True)
     is_served = has_items and not services.is_due
     if poll.is_first and is_served and (lease is None or lease.renewed_s is not None):

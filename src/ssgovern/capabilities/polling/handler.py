@@ -35,7 +35,7 @@ async def poll_services(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(asked, ServicesPollRequest), "parsed as the operation declares"
     poll, changed = Poll(context, request, asked.id), list[bytes]()
     if asked.services:
-        poll.check_fitness()
+        poll.check_serving()
         program = await poll.admit()
         services = poll.follow_services(program, asked)
         program.serial = 0
@@ -58,7 +58,7 @@ async def poll_items(context: ApiContext, request: ApiRequest) -> Answer:
         if (leaving := poll.programs.find(poll.session_id)) is not None:
             poll.programs.end(leaving, leaving.items)
         return Answer(b'{"items":[]}')
-    poll.check_fitness()
+    poll.check_serving()
     program = await poll.admit()
     items = poll.follow_items(program, asked)
     if program.has_joint_items:
@@ -104,7 +104,7 @@ def check_poll(poll: Poll, request: PollRequest) -> Changes | None:
             programs.end(program, program.services, program.items)
         _keep_lease(poll, request)
         return empty_answer(poll)
-    poll.check_fitness()
+    poll.check_serving()
     serial = 0 if program is None else program.serial
     # The node keeps no items that it has refused, so it needs their names for another attempt.
     known_serial = request.serial if request.changes is None else request.serial - 1
@@ -173,9 +173,9 @@ def _set_state(poll: Poll, program: Program, serial: int, state: ProgramState) -
     if lease is not None:
         lease.on_news = services.wake_poll
     if is_new:
-        programs.moves.add(services)
+        programs.rebalancer.add(services)
     if state.last_node not in (0, programs.node):
-        programs.moves.on_arrived(NodeId(state.last_node), program.id, serial)
+        programs.rebalancer.on_arrived(NodeId(state.last_node), program.id, serial)
 
 
 def _set_items(poll: Poll, program: Program, items: ItemsState | None) -> None:

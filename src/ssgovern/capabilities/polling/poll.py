@@ -39,8 +39,8 @@ from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.watching import seconds_of
 from ssgovern.server.api.http.request import ADMITTED_EXTENSION, WHO, ApiRequest, actor_of
-from ssgovern.server.service.absences import Cause
 from ssgovern.server.service.access import Principal
+from ssgovern.server.service.offline_subscribers import Cause
 from ssgovern.server.service.receiver import SubscriberIdentity
 from ssgovern.transport.signal import Signal
 
@@ -111,11 +111,11 @@ class Poll:
         """When to send the additions that are being held back."""
         self.problem: SsGovernError | None = None
         """Why the program could not have its items at the last attempt."""
-        absences = self.programs.applied.absences
-        if self.session_id in absences:
+        offline_subscribers = self.programs.applied.offline_subscribers
+        if self.session_id in offline_subscribers:
             topics = requested_by(body, self.key_of(""))
             if topics is not None and not (topics.services or topics.items):
-                absences.forget(self.session_id)
+                offline_subscribers.forget(self.session_id)
 
     # --- the program -----------------------------------------------------------------------
 
@@ -150,15 +150,15 @@ class Poll:
             return b""
         return self.programs.reporting.tag_of(program.services.own)
 
-    def check_fitness(self) -> None:
+    def check_serving(self) -> None:
         """Raise UnavailableError if the program should poll another node."""
         backend = self._context.backend
-        if not backend.fitness.sends_away and (why := backend.not_ready()):
+        if not backend.serving_status.evicts_clients and (why := backend.not_ready()):
             self._note_refusal("moving")
             raise UnavailableError(f"this node is not ready: {why}")
-        if self.programs.dismissals.is_due(self.session_id):
+        if self.programs.evictions.is_due(self.session_id):
             self._note_refusal("moving")
-            raise backend.fitness.error()
+            raise backend.serving_status.error()
 
     async def admit(self) -> Program:
         """Return the program, as `Programs.admit` does."""
@@ -179,7 +179,7 @@ class Poll:
             name = topics.program.encode()[: limits.CLIENT_NAME_BYTES_MAX].decode(errors="ignore")
             who = SubscriberIdentity(self.session_id, name, self._address())
             now_s = asyncio.get_running_loop().time()
-            self.programs.applied.absences.add(who, [topics], cause, now_s)
+            self.programs.applied.offline_subscribers.add(who, [topics], cause, now_s)
 
     def key_of(self, service: str) -> ServiceKey:
         """Return the key of a name in the poll's group."""
@@ -248,11 +248,11 @@ class Poll:
         now_s = asyncio.get_running_loop().time()
         if self.deadline_s <= now_s:
             return False
-        fitness = self._context.backend.fitness
-        was_sending_away = fitness.sends_away
+        serving_status = self._context.backend.serving_status
+        was_sending_away = serving_status.evicts_clients
         is_woken = await self._signal.wait(min(self.deadline_s, self.held_until_s) - now_s)
         self._signal.clear()
-        if fitness.sends_away and not was_sending_away:
+        if serving_status.evicts_clients and not was_sending_away:
             return False
         return (is_woken or self.held_until_s < self.deadline_s) and self.is_latest
 

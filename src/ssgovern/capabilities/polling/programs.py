@@ -13,12 +13,12 @@ from hashlib import blake2b
 from typing import Any
 
 from ssgovern import limits
+from ssgovern.capabilities.polling.capacity import Capacity
 from ssgovern.capabilities.polling.items.follower import ItemsFollower
 from ssgovern.capabilities.polling.leases import PolledLease, Renewals
-from ssgovern.capabilities.polling.moves import Moves
 from ssgovern.capabilities.polling.polled_topics import PolledTopics
+from ssgovern.capabilities.polling.rebalancer import Rebalancer
 from ssgovern.capabilities.polling.report_settings import ReportSettings
-from ssgovern.capabilities.polling.room import Room
 from ssgovern.capabilities.polling.services.follower import ServicesFollower
 from ssgovern.capabilities.polling.stream_leases import StreamLeases
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber, Wakeups
@@ -29,8 +29,8 @@ from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.paused_members import PausedMembers
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.server.service.access import Principal
-from ssgovern.server.service.fitness import Dismissals
 from ssgovern.server.service.receiver import SubscriberIdentity
+from ssgovern.server.service.serving_status import ClientEvictions
 
 ABSENT_S = limits.HTTP_FOLLOWED_MS / 1000.0
 """A program that has no poll open for this long counts as gone."""
@@ -88,7 +88,7 @@ class Programs:
         self,
         context: RunContext[Any, None],
         backend: Backend,
-        room: Room,
+        capacity: Capacity,
         start: Callable[[Coroutine[None, None, None]], asyncio.Task[None]],
     ) -> None:
         self.start = start
@@ -99,13 +99,15 @@ class Programs:
         self.renewals = Renewals(backend, context.access, start)
         share = context.config.protection.share
         paused = PausedMembers(self.cluster)
-        self.streams = StreamLeases(self.renewals, self._hold, backend.fitness, share, paused)
+        self.streams = StreamLeases(
+            self.renewals, self._hold, backend.serving_status, share, paused
+        )
         self.reporting = ReportSettings(backend, self.copies)
-        self.moves = Moves(context.loads, self.cluster, start)
-        self.dismissals = Dismissals(backend.fitness)
+        self.rebalancer = Rebalancer(context.loads, self.cluster, start)
+        self.evictions = ClientEvictions(backend.serving_status)
         self.rights_revision = 0
         """Grows with every change of anybody's rights."""
-        self.room = room
+        self.capacity = capacity
         self._admission = context.admission
         self._wakeups = Wakeups()
         self._programs: dict[SessionId, Program] = {}
@@ -113,14 +115,14 @@ class Programs:
         self._oldest_poll_s = -math.inf
         """No program without an open poll has ended its last one earlier."""
         self._unfit_since_s: float | None = None
-        backend.fitness.listeners[self._on_unfit] = None
+        backend.serving_status.listeners[self._on_unfit] = None
         context.access.listeners.append(self._on_rights)
         start(self._sweep())
         start(paused.run())
         start(self.reporting.run())
         start(self.streams.watch())
         start(self.streams.renew())
-        start(self.moves.rebalance())
+        start(self.rebalancer.rebalance())
 
     def batching(self, poll_ends_s: float, *, is_stream: bool) -> tuple[float, float]:
         """Return for how long after an answer additions to a list are batched, and until when.
@@ -144,10 +146,10 @@ class Programs:
         before it awaits anything.
         """
         if session_id not in self._programs:
-            await self.room.admit(caller, until_s)
+            await self.capacity.admit(caller, until_s)
         await self.copies.open()
         if session_id not in self._programs:
-            self.room.acquire(caller)
+            self.capacity.acquire(caller)
             self._programs[session_id] = Program(session_id, caller)
         return self._programs[session_id]
 
@@ -183,13 +185,13 @@ class Programs:
             self.applied.on_relayed_progress(subscriber)
             if subscriber is program.services:
                 program.services, program.lease, program.serial = None, None, 0
-                self.moves.forget(subscriber)
+                self.rebalancer.forget(subscriber)
             else:
                 program.serial = 0 if program.has_joint_items else program.serial
                 program.items, program.has_joint_items = None, False
         if not (program.services or program.items) and self._programs.get(program.id) is program:
             del self._programs[program.id]
-            self.room.release(program.caller)
+            self.capacity.release(program.caller)
 
     def on_moved(self, moved: Sequence[tuple[SessionId, int]]) -> None:
         """Forget programs that now poll another node, unless they return with a higher serial."""
@@ -199,7 +201,7 @@ class Programs:
         """End all polls and subscriptions."""
         if self._programs:
             # Waits ask this node until it has handed its shards over.
-            self.applied.absences.doubt("moving", self._wakeups.loop.time())
+            self.applied.offline_subscribers.doubt("moving", self._wakeups.loop.time())
         for program in list(self._programs.values()):
             self.end(program, program.services, program.items)
         self.copies.close()
@@ -212,7 +214,7 @@ class Programs:
 
     def _on_unfit(self) -> None:
         """End the open polls at once, because the cluster's waits no longer ask this node."""
-        since_s = self.dismissals.fitness.since_s
+        since_s = self.evictions.serving_status.since_s
         if self._unfit_since_s != since_s:
             self._unfit_since_s = since_s
             for subscriber in self.copies.everyone:

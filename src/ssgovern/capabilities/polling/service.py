@@ -9,7 +9,7 @@ from contextvars import Context
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from ssgovern.capabilities.polling.room import Room
+from ssgovern.capabilities.polling.capacity import Capacity
 from ssgovern.errors import PermissionDeniedError, UnavailableError
 from ssgovern.model import SessionId
 from ssgovern.server.api.foreign.port_loads import POLLING
@@ -30,7 +30,7 @@ class PollingService:
     """The polling programs of one node."""
 
     def __init__(self, _registry: RegistryService) -> None:
-        self._running: tuple[RunContext[Any, None], Room, asyncio.TaskGroup] | None = None
+        self._running: tuple[RunContext[Any, None], Capacity, asyncio.TaskGroup] | None = None
         self._programs: Programs | None = None
         self._tasks: dict[asyncio.Task[None], None] = {}
 
@@ -46,10 +46,10 @@ class PollingService:
     @asynccontextmanager
     async def running(self, context: RunContext[Any, None]) -> AsyncIterator[None]:
         """Serve programs during the block, and own their tasks."""
-        room = Room(context.config, context.descriptors, context.admission)
-        context.loads.connections[POLLING] = room.__len__
+        capacity = Capacity(context.config, context.descriptors, context.admission)
+        context.loads.connections[POLLING] = capacity.__len__
         async with asyncio.TaskGroup() as tasks:
-            self._running = context, room, tasks
+            self._running = context, capacity, tasks
             try:
                 yield
             finally:
@@ -70,14 +70,18 @@ class PollingService:
 
         if self._running is None:
             return
-        room, name = self._running[1], "ssgovern_polling"
+        capacity, name = self._running[1], "ssgovern_polling"
         copies = 0 if self._programs is None else len(self._programs.copies)
         yield GaugeMetricFamily(
-            f"{name}_programs", "Starters and other polling programs", len(room)
+            f"{name}_programs", "Starters and other polling programs", len(capacity)
         )
-        yield GaugeMetricFamily(f"{name}_programs_max", "Room for them", room.facts().programs_max)
+        yield GaugeMetricFamily(
+            f"{name}_programs_max", "Room for them", capacity.facts().programs_max
+        )
         yield GaugeMetricFamily(f"{name}_topics", "Services and items that they follow", copies)
-        yield CounterMetricFamily(f"{name}_refused", "Polls refused for lack of room", room.refused)
+        yield CounterMetricFamily(
+            f"{name}_refused", "Polls refused for lack of room", capacity.refused
+        )
 
     def on_moved(self, moved: ProgramsMoved) -> None:
         """Forget the programs that another node has taken over."""

@@ -53,7 +53,7 @@ async def open_stream(context: ApiContext, request: ApiRequest) -> Upgrade:
     programs = service.programs(context.backend)
     if UPGRADE_EXTENSION not in request.scope.get("extensions", {}):
         if "sec-websocket-key" in request.headers:
-            programs.room.on_no_upgrade(query.name or address_of(request.scope))
+            programs.capacity.on_no_upgrade(query.name or address_of(request.scope))
         raise InvalidArgumentError(
             "this is a WebSocket, but the request has no header `Upgrade`. Let the proxy in front"
             " of this node pass that header on, or use pollAll",
@@ -158,7 +158,7 @@ class _Stream(ProgramStream):
             if now_ms - self._checked_ms >= _CHECKED_MS:
                 self._checked_ms = now_ms
                 self._session.check()
-            self._poll.check_fitness()
+            self._poll.check_serving()
         except SsGovernError as error:
             self._refuse(error)
             self._socket.close(error)
@@ -234,8 +234,8 @@ class _Stream(ProgramStream):
     def _look(self) -> None:
         poll, self._is_woken = self._poll, False
         assert poll is not None, "a poll is open"
-        if self._context.backend.fitness.sends_away:
-            poll.check_fitness()
+        if self._context.backend.serving_status.evicts_clients:
+            poll.check_serving()
         changes = next_changes(poll)
         if changes is None:
             self._rest(poll)

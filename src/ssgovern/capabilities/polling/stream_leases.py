@@ -16,7 +16,7 @@ from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.sdk.client.registering.registrar import StreamGrant
 from ssgovern.server.api.paused_members import LaneMember, PausedMembers
 from ssgovern.server.service.access import Principal
-from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.serving_status import ServingStatus
 
 _REVIEWS_AT_ONCE = 512
 
@@ -61,12 +61,12 @@ class StreamLeases:
         self,
         renewals: Renewals,
         hold: ExpiryHold,
-        fitness: Fitness,
+        serving_status: ServingStatus,
         mass_share: float,
         paused: PausedMembers,
     ) -> None:
         self._renewals = renewals
-        self._fitness = fitness
+        self._serving_status = serving_status
         self._paused = paused
         self._loop = asyncio.get_running_loop()
         self.liveness = Liveness(hold, mass_share, self.now_ms())
@@ -123,7 +123,9 @@ class StreamLeases:
         """End the streams of dead programs and release their leases, until cancelled."""
         while True:
             await asyncio.sleep(TICK_MS / 1000.0)
-            for stream in self.liveness.on_tick(self.now_ms(), is_fit=not self._fitness.reason):
+            for stream in self.liveness.on_tick(
+                self.now_ms(), is_fit=not self._serving_status.reason
+            ):
                 assert isinstance(stream, ProgramStream), "only these are watched"
                 if not self._maybe_hold(stream):
                     self._release(stream)

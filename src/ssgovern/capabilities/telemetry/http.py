@@ -65,7 +65,7 @@ def _search_stream(
 ) -> Stream:
     """Return all results of a search as `page` events."""
     service: TelemetryService = context.backend.services["telemetry"]
-    context.event_streams.check_room(request.caller)
+    context.event_streams.check_capacity(request.caller)
 
     async def ask_page(fields: Document) -> Document:
         if context.event_streams.stopping:

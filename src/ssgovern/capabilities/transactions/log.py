@@ -18,7 +18,7 @@ from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.jdbc_urls import JdbcDatabase, database_of
 from ssgovern.capabilities.transactions.outcomes import KeptOutcome, KeptResults, Outcomes
 from ssgovern.capabilities.transactions.reasons import TransactionReason
-from ssgovern.core.registry.parts import Described, Part
+from ssgovern.core.registry.parts import EntryDescription, Part
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -381,7 +381,7 @@ class Transactions(Part):
                 branch.ClearField("rows")
 
     @staticmethod
-    def describe(body: bytes) -> Described:
+    def describe(body: bytes) -> EntryDescription:
         return _describe(pb.Entry.FromString(body))
 
     # --- snapshots -------------------------------------------------------------------------
@@ -533,12 +533,12 @@ def _too_large(transaction_id: str) -> LimitExceededError:
     )
 
 
-def _describe(entry: pb.Entry) -> Described:
+def _describe(entry: pb.Entry) -> EntryDescription:
     kind = entry.WhichOneof("change")
     change = getattr(entry, kind)
     match kind:
         case "forget":
-            return Described(ServiceKey("*", DEFAULT_GROUP, "*"), "old outcomes forgotten")
+            return EntryDescription(ServiceKey("*", DEFAULT_GROUP, "*"), "old outcomes forgotten")
         case "finish":
             change, more = change.answers[0], len(change.answers) - 1
             order, result = pb.OrderKind.Name(change.kind), pb.Result.Name(change.result)
@@ -559,4 +559,6 @@ def _describe(entry: pb.Entry) -> Described:
             story = f"{change.Action.Name(change.action).lower()} by an operator"
         case _:
             story = "flagged as stuck"
-    return Described(ServiceKey(change.namespace, DEFAULT_GROUP, change.id or "(new xid)"), story)
+    return EntryDescription(
+        ServiceKey(change.namespace, DEFAULT_GROUP, change.id or "(new xid)"), story
+    )

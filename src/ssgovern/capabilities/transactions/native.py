@@ -119,7 +119,7 @@ def _begin(call: NativeRequest[pb.BeginRequest]) -> None:
         shard = shard_of_id(begin.namespace, begin.id)
     part = service.part(shard)
     try:
-        service.check_room(part)
+        service.check_capacity(part)
         if not is_joined:
             service.check_room_for_id(part)
     except LimitExceededError:
@@ -179,7 +179,7 @@ class _Joining:
         call, join = self._call, self._call.request
         service: TransactionService = call.service
         part, branch = service.part(self._shard), join.branch
-        service.check_room(part)
+        service.check_capacity(part)
         lock = part.conflict(join.namespace, join.id, branch.resource, branch.rows)
         # If the transaction is not open, the entry's error says so.
         if lock is None or part.status(join.namespace, join.id).state != pb.OPEN:

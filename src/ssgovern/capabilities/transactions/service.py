@@ -144,7 +144,7 @@ class TransactionService:
 
     # --- requests --------------------------------------------------------------------------
 
-    def check_room(self, part: Transactions) -> None:
+    def check_capacity(self, part: Transactions) -> None:
         """Raise unless a shard accepts another transaction or branch."""
         if len(part.unfinished) >= limits.UNFINISHED_MAX:
             what, limit = "transactions in this shard", limits.UNFINISHED_MAX

@@ -12,7 +12,7 @@ import click
 
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.output import Cell, bytes_text, print_facts, print_json, print_table, visible
-from ssgovern.core.registry.parts import Described
+from ssgovern.core.registry.parts import EntryDescription
 from ssgovern.core.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.runtime.real import RealDisk
@@ -223,7 +223,7 @@ def _services_of(change: log_pb2.Record) -> Iterator[model_pb2.ServiceKey]:
             return
 
 
-def _described(change: log_pb2.Record) -> Described:
+def _described(change: log_pb2.Record) -> EntryDescription:
     return make_part(change.capability.name).describe(change.capability.body)
 
 

@@ -37,38 +37,39 @@ static bool as_event(PyObject *item, uint64_t *descriptor, uint64_t *events) {
 
 // Consecutive usual heartbeats. They share the time that Python has recorded for the first one.
 typedef struct {
-    PyObject *host, *heard_ms; // owned; NULL between streaks
+    PyObject *host, *heard_ms; // owned; NULL between batchs
     int64_t uncounted;
-} Streak;
+} RequestBatch;
 
-static void clear_streak(Streak *streak) {
-    Py_CLEAR(streak->host);
-    Py_CLEAR(streak->heard_ms);
-    streak->uncounted = 0;
+static void clear_batch(RequestBatch *batch) {
+    Py_CLEAR(batch->host);
+    Py_CLEAR(batch->heard_ms);
+    batch->uncounted = 0;
 }
 
-static bool end_streak(Streak *streak) {
-    bool is_counted = streak->uncounted == 0 ||
-                      add_to_attribute(streak->host, names.heartbeats, streak->uncounted);
-    clear_streak(streak);
+static bool end_batch(RequestBatch *batch) {
+    bool is_counted =
+        batch->uncounted == 0 || add_to_attribute(batch->host, names.heartbeats, batch->uncounted);
+    clear_batch(batch);
     return is_counted;
 }
 
-static bool renew_in_streak(Streak *streak, PyObject *connection) {
+static bool renew_in_batch(RequestBatch *batch, PyObject *connection) {
     OWNED session = Py_NewRef(get(connection, NativeConnection.session));
-    if (streak->host == get(connection, NativeConnection.host)) {
-        set(session, ServerSession.last_heard_ms, streak->heard_ms);
-        streak->uncounted++;
+    if (batch->host == get(connection, NativeConnection.host)) {
+        set(session, ServerSession.last_heard_ms, batch->heard_ms);
+        batch->uncounted++;
         return true;
     }
-    if (!end_streak(streak) || !renew_session(connection)) return false;
-    streak->host = Py_NewRef(get(connection, NativeConnection.host));
-    streak->heard_ms = Py_NewRef(get(session, ServerSession.last_heard_ms));
+    if (!end_batch(batch) || !renew_session(connection)) return false;
+    batch->host = Py_NewRef(get(connection, NativeConnection.host));
+    batch->heard_ms = Py_NewRef(get(session, ServerSession.last_heard_ms));
     return true;
 }
 
-static bool
-read_one(PyObject *parking, Streak *streak, PyObject *connection, int descriptor, uint64_t events) {
+static bool read_one(
+    PyObject *parking, RequestBatch *batch, PyObject *connection, int descriptor, uint64_t events
+) {
     if (is_a(connection, &NativeConnection.class)) {
         prefetch(get(connection, NativeConnection._output), SMALL_OBJECT_BYTES);
         prefetch(get(connection, NativeConnection._reader), SMALL_OBJECT_BYTES);
@@ -83,9 +84,9 @@ read_one(PyObject *parking, Streak *streak, PyObject *connection, int descriptor
     Frame frame;
     int is_usual = find_usual_heartbeat(connection, bytes, &frame);
     if (is_usual > 0) {
-        return renew_in_streak(streak, connection) && answer_heartbeat(connection, &frame);
+        return renew_in_batch(batch, connection) && answer_heartbeat(connection, &frame);
     }
-    if (is_usual < 0 || !end_streak(streak)) return false;
+    if (is_usual < 0 || !end_batch(batch)) return false;
     if (!is_idle_read(bytes) && !PERFORM(parking, names.unpark, connection)) return false;
     if (bytes.size == 0) return true;
     OWNED received = new_bytes(bytes);
@@ -106,13 +107,13 @@ PyObject *twin_read_parked(PyObject *parking, PyObject *const *arguments) {
         PyObject *connection = PyDict_GetItem(parked, PyTuple_GetItem(item, READY_DESCRIPTOR));
         if (connection != NULL) prefetch(connection, LARGE_OBJECT_BYTES);
     }
-    __attribute__((cleanup(clear_streak))) Streak streak = {0};
+    __attribute__((cleanup(clear_batch))) RequestBatch batch = {0};
     for (Py_ssize_t i = 0; i < PyTuple_Size(ready); i++) {
         PyObject *item = PyTuple_GetItem(ready, i);
         OWNED connection =
             Py_XNewRef(PyDict_GetItem(parked, PyTuple_GetItem(item, READY_DESCRIPTOR)));
         if (connection == NULL || !as_event(item, &descriptor, &events)) continue;
-        if (!read_one(parking, &streak, connection, (int)descriptor, events)) return NULL;
+        if (!read_one(parking, &batch, connection, (int)descriptor, events)) return NULL;
     }
-    return end_streak(&streak) ? NONE : NULL;
+    return end_batch(&batch) ? NONE : NULL;
 }

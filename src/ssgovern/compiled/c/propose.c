@@ -1,7 +1,7 @@
-// Queues records for the log: the twins of `LogDriver.check_room` and `LogDriver.propose`.
+// Queues records for the log: the twins of `LogDriver.check_capacity` and `LogDriver.propose`.
 #include "twins.h"
 
-PyObject *twin_check_room(PyObject *driver, PyObject *const *arguments) {
+PyObject *twin_check_capacity(PyObject *driver, PyObject *const *arguments) {
     uint64_t entries, size_bytes, uncommitted, uncommitted_bytes, entries_max, bytes_max;
     bool is_usual = is_a(driver, &LogDriver.class) && get(driver, LogDriver._closing) == Py_False &&
                     is_empty_dict(get(driver, LogDriver._epoch_starts)) &&

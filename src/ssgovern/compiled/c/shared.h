@@ -61,8 +61,8 @@
     X(VERSION_BYTES_MAX) X(WAL_RECORD_BYTES_MAX) X(WEIGHT_MAX) X(ZONE_BYTES_MAX) \
     X(GRPC_CALLS_MAX) X(GRPC_HEADER_BYTES_MAX) \
     X(_context) X(_drain_blocked) X(_on_frame) X(count) X(lower) \
-    X(_admit_to_streak) X(_begin_streak) X(_parked) X(_unsent_frames) X(_wake) X(abort) \
-    X(append) X(apply) X(check_room) X(deliver) \
+    X(_admit_to_batch) X(_begin_batch) X(_parked) X(_unsent_frames) X(_wake) X(abort) \
+    X(append) X(apply) X(check_capacity) X(deliver) \
     X(get_write_buffer_size) X(handle) X(heartbeat_body) \
     X(heartbeats) X(in_flight) X(is_closing) X(is_needed) \
     X(now_ms) X(on_frame) X(on_outcome) X(pop) X(popleft) X(propose) X(pushes) \

@@ -18,7 +18,7 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
     X(handle_frames, "NativeConnection._handle_frames", 0, \
       "FrameReader InstanceToRegister NativeConnection Service SingleRegisterReply " \
       "ShardState SsGovernError limits place_of") \
-    X(check_room, "LogDriver.check_room", 2, "LogDriver limits") \
+    X(check_capacity, "LogDriver.check_capacity", 2, "LogDriver limits") \
     X(propose, "LogDriver.propose", 3, \
       "LogDriver Proposal ReplicatedPrimary ShardLog encode_record") \
     X(body_bytes, "_body_bytes", 1, "Proposal") \

@@ -384,7 +384,7 @@ def _set_user(state: AccessState, wanted: SetUser, built_in: BuiltIn) -> AccessD
         )
     if not wanted.create and before is None:
         raise NotFoundError(f"there is no user {wanted.name}", user=wanted.name)
-    _check_room("users", state.users, wanted.name, limits.ACCESS_USERS_MAX)
+    _check_capacity("users", state.users, wanted.name, limits.ACCESS_USERS_MAX)
     user = before or User(wanted.name)
     if wanted.if_password_hash not in (None, user.password_hash):
         raise InvalidArgumentError(
@@ -572,7 +572,7 @@ def _revoke_token(state: AccessState, id_: str) -> AccessDecision:
 def _set_role(state: AccessState, role: Role, built_in: BuiltIn) -> AccessDecision:
     check_access_name("role", role.name)
     _check_not_built_in(role.name, built_in)
-    _check_room("roles", state.roles, role.name, limits.ACCESS_ROLES_MAX)
+    _check_capacity("roles", state.roles, role.name, limits.ACCESS_ROLES_MAX)
     if not 1 <= len(role.grants) <= limits.ACCESS_GRANTS_MAX:
         raise LimitExceededError(
             f"a role has 1 to {limits.ACCESS_GRANTS_MAX} grants",
@@ -683,6 +683,6 @@ def _check_roles(
             )
 
 
-def _check_room(what: str, there: Mapping[str, object], name: str, most: int) -> None:
+def _check_capacity(what: str, there: Mapping[str, object], name: str, most: int) -> None:
     if name not in there and len(there) >= most:
         raise LimitExceededError(f"at most {most} {what} are allowed", limit=most)

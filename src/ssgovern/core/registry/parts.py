@@ -23,7 +23,7 @@ class Frozen(Protocol):
         """Return a copy in canonical order, for comparing replicas."""
 
 
-class Described(NamedTuple):
+class EntryDescription(NamedTuple):
     """A human-readable description of a log entry."""
 
     key: ServiceKey
@@ -67,7 +67,7 @@ class Part(Topics[Topic[Any]]):
         raise NotImplementedError
 
     @staticmethod
-    def describe(body: bytes) -> Described:
+    def describe(body: bytes) -> EntryDescription:
         """Describe an entry for an operator."""
         raise NotImplementedError
 

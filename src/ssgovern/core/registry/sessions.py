@@ -253,7 +253,7 @@ class SessionTable:
         self._wheel: dict[int, dict[ServerSession, None]] = {}
         self._next_slot: int | None = None
         self._held: dict[ServerSession, None] = {}
-        self._roused: dict[ServerSession, None] = {}
+        self._heartbeat_requests: dict[ServerSession, None] = {}
         """Sessions that have lost their longer heartbeat interval, but were not told so yet."""
         self._ticks_to_skip = 0
         """Ticks left to skip before sessions are scanned again; see `_HELD_PER_TICK`."""
@@ -346,7 +346,7 @@ class SessionTable:
             self._reschedule(session)
         return quiet_ms
 
-    def rouse(self, session: ServerSession, now_ms: float) -> None:
+    def request_heartbeat(self, session: ServerSession, now_ms: float) -> None:
         """Ask for a heartbeat from a quiet client, that is, one that sends them less often.
 
         The session also loses its extra time: it now expires as if a normal client had sent its
@@ -357,13 +357,13 @@ class SessionTable:
         if quiet_ms < session.quiet_ms:
             session.quiet_ms = quiet_ms
             self._reschedule(session)
-            self._roused[session] = None
+            self._heartbeat_requests[session] = None
 
-    def take_roused(self) -> list[ServerSession]:
+    def take_heartbeat_requests(self) -> list[ServerSession]:
         """Return the sessions whose clients must be asked to resume normal heartbeats."""
-        roused = list(self._roused)
-        self._roused.clear()
-        return roused
+        requested = list(self._heartbeat_requests)
+        self._heartbeat_requests.clear()
+        return requested
 
     def claim(self, session: ServerSession, shards: int) -> None:
         """Note that the session may own instances in the shards of this mask."""
@@ -373,7 +373,7 @@ class SessionTable:
             self.counts.add(session, added)
             if session.quiet_ms:
                 self.set_quiet(session, wanted=False)
-                self._roused[session] = None
+                self._heartbeat_requests[session] = None
 
     def unclaim(self, session: ServerSession, shards: int) -> None:
         """Note that this node no longer has to expire the session in the shards of this mask."""

@@ -35,7 +35,7 @@ class CapturedService(NamedTuple):
     decisions: dict[str, OperatorDecision]
 
 
-class Captured(NamedTuple):
+class CapturedShard(NamedTuple):
     """One shard as it was at `position`."""
 
     position: LogPosition
@@ -44,9 +44,9 @@ class Captured(NamedTuple):
     parts: tuple[tuple[str, Frozen], ...] = ()
 
 
-def capture(state: ShardState) -> Captured:
+def capture(state: ShardState) -> CapturedShard:
     """Return a point-in-time view of the state."""
-    return Captured(
+    return CapturedShard(
         state.position,
         tuple(state.epoch_starts),
         tuple(
@@ -64,7 +64,7 @@ def capture(state: ShardState) -> Captured:
     )
 
 
-def encode_chunks(captured: Captured) -> Iterator[bytes]:
+def encode_chunks(captured: CapturedShard) -> Iterator[bytes]:
     """Yield encoded chunks of about `limits.SNAPSHOT_CHUNK_BYTES`, at least one."""
     chunk = log_pb2.SnapshotChunk()
     for start in captured.epoch_starts:

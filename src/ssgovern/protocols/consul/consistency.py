@@ -20,7 +20,7 @@ from ssgovern.wire.pb import native_pb2, raw_pb2
 
 async def catch_up(backend: Backend, followed: CachedServices) -> None:
     """Wait until a subscription is as new as its primaries. Raises UnavailableError."""
-    backend.fitness.check_not_alone()
+    backend.serving_status.check_not_alone()
     target, timeout_s = followed.target, limits.HTTP_FORWARD_MS / 1000.0
     try:
         async with asyncio.timeout(timeout_s):

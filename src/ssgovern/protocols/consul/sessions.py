@@ -101,7 +101,7 @@ class ConsulSessions:
         """Read a session from its primary; return None if it has ended or never existed."""
         if not _ID.fullmatch(session_id):
             return None
-        self._context.backend.fitness.check_not_alone()
+        self._context.backend.serving_status.check_not_alone()
         return await self._registrar.find(self._key(session_id), session_id)
 
     async def has_ended(self, session_id: str) -> bool:
@@ -117,7 +117,7 @@ class ConsulSessions:
 
     async def create(self, address: str, metadata: dict[str, str]) -> str:
         """Create a session and return its id."""
-        self._context.backend.fitness.check_not_alone()
+        self._context.backend.serving_status.check_not_alone()
         session_id = str(uuid.UUID(bytes=self._context.backend.runtime.random_bytes(16)))
         instance = model_pb2.Instance(id=session_id, host=address, port=1, metadata=metadata)
         lifetime = _lifetime(metadata["ttl"])

@@ -167,7 +167,7 @@ class KeyStore:
         """Read a key from this node's local copy if its value is there, else from its primary."""
         pushed = self.copy.versions.get(key)
         if pushed is None:
-            is_alone = self._context.backend.fitness.is_alone
+            is_alone = self._context.backend.serving_status.is_alone
             return StoredKey(key, KeyState()) if is_alone else await self.read(key)
         if pushed.content_elsewhere:
             try:

@@ -21,7 +21,7 @@ from ssgovern.protocols.dns.resolver import Resolver
 from ssgovern.protocols.dns.settings import DnsSettings
 from ssgovern.protocols.dns.silence import Silence
 from ssgovern.server.node.lifecycle import RunContext
-from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.transport.listening import listen
 
 _WAITING_MAX = 1_024
@@ -43,8 +43,10 @@ _Send = Callable[[bytes], None]
 class _Queries:
     """Answers each query at once if possible, and otherwise queues it for the workers."""
 
-    def __init__(self, resolver: Resolver, fitness: Fitness, silence: Silence | None) -> None:
-        self._fitness, self._silence = fitness, silence
+    def __init__(
+        self, resolver: Resolver, serving_status: ServingStatus, silence: Silence | None
+    ) -> None:
+        self._serving_status, self._silence = serving_status, silence
         self._late = 0
         self._resolver = resolver
         self._waiting: asyncio.Queue[tuple[DnsQuery, bool, _Send]] = asyncio.Queue(_WAITING_MAX)
@@ -53,7 +55,7 @@ class _Queries:
         query = read_query(packet)
         if query is None:
             return
-        if self._fitness.may_miss_changes:
+        if self._serving_status.may_miss_changes:
             if self._silence is not None and self._silence.ignores(query, address):
                 return
             query, send = query._replace(options=STALE_ANSWER), partial(self._send_late, send)
@@ -156,9 +158,9 @@ async def run(node: RunContext[None, DnsSettings]) -> AsyncIterator[None]:
     context, settings = await node.protocol(), node.settings
     loop = asyncio.get_running_loop()
     resolver = Resolver(context, settings, node.config.section("consul").datacenter)
-    fitness = context.backend.fitness
-    silence = Silence(fitness) if settings.silent_when_cut_off else None
-    queries = _Queries(resolver, fitness, silence)
+    serving_status = context.backend.serving_status
+    silence = Silence(serving_status) if settings.silent_when_cut_off else None
+    queries = _Queries(resolver, serving_status, silence)
     connections: OrderedDict[_DnsConnection, float] = OrderedDict()
     context.start(resolver.run(), "dns groups")
     context.start(_close_idle(connections), "dns connections")

@@ -114,7 +114,7 @@ class SpringConfigRoutes:
                 " FOLDER -g LABEL`, or remove spring.cloud.config.label",
             )
         # The client logs the state with each environment that it loads.
-        state = _OUTDATED if self._context.backend.fitness.may_miss_changes else None
+        state = _OUTDATED if self._context.backend.serving_status.may_miss_changes else None
         return Response(200, json_bytes(_body(query, path["name"], label, found, state)), JSON)
 
     def _logged(self, request: Request, status: int, message: str) -> Response:

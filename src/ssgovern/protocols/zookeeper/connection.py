@@ -270,11 +270,11 @@ class ZooKeeperConnection(TcpConnection):
         self._send(wire.accepted(timeout_ms, session.id, password))
 
     async def _resume(self, session: ClientSession) -> bool:
-        fitness = self._context.backend.fitness
-        if fitness.is_alone and session.id in self._server.sent_away:
+        serving_status = self._context.backend.serving_status
+        if serving_status.is_alone and session.id in self._server.sent_away:
             # A reader that has found no better node must be able to go on without a majority.
             return True
-        fitness.check_not_alone()
+        serving_status.check_not_alone()
         return await session.resume(self._server.tree.folders)
 
     async def _serve(

@@ -41,9 +41,9 @@ from ssgovern.server.node.metrics.node import (
 from ssgovern.server.node.metrics.shards import ShardMetrics
 from ssgovern.server.node.metrics.tls import TlsMetrics
 from ssgovern.server.node.node import Node
-from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.transport.admission import PortGate
 from ssgovern.wire.pb import native_pb2
 
@@ -215,8 +215,8 @@ class NodeBackend:
         return node
 
     @property
-    def fitness(self) -> Fitness:
-        return self._node.fitness
+    def serving_status(self) -> ServingStatus:
+        return self._node.serving_status
 
     def not_ready(self) -> str:
         return self._node.not_ready()

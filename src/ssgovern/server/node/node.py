@@ -65,7 +65,7 @@ from ssgovern.server.node.membership.cluster_secrets import ClusterSecrets
 from ssgovern.server.node.membership.identity import FILE as IDENTITY_FILE
 from ssgovern.server.node.membership.identity import Identity, load_or_create
 from ssgovern.server.node.membership.metadata import Metadata, MetadataChange
-from ssgovern.server.node.membership.sole import SoleMembership
+from ssgovern.server.node.membership.standalone import StandaloneMembership
 from ssgovern.server.node.metrics.recent import RecentMetrics, replica_lags
 from ssgovern.server.node.push_driver import PushDriver
 from ssgovern.server.node.session_driver import SessionDriver
@@ -79,10 +79,10 @@ from ssgovern.server.node.shards.replication_sender import ReplicationLinks
 from ssgovern.server.node.shards.snapshot_driver import SnapshotDriver
 from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.cluster_events import ClusterEvents
-from ssgovern.server.service.fitness import Fitness
-from ssgovern.server.service.lost import LostInstances
+from ssgovern.server.service.orphaned_instances import OrphanedInstances
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.transport.admission import Admission
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.overload import OverloadReport
@@ -249,7 +249,7 @@ class Node:
         self.access_commands = AccessCommands(self.decide_access, runtime)
         self.audit = Audit(runtime.wall_ms)
         self.audit.tokens = lambda: self.access.state.tokens.values()
-        self.fitness = Fitness(asyncio.get_running_loop().time)
+        self.serving_status = ServingStatus(asyncio.get_running_loop().time)
         self._audit_log = AuditLog(self.audit)
         self.cluster_client = ClusterClient(self._own_client)
         """Forwards requests to other nodes."""
@@ -447,7 +447,7 @@ class Node:
         config = self._config
         if not config.is_clustered:
             root = self._open_disk(config.data_dir)
-            return SoleMembership(config.node.name, identity, root, shards, brought)
+            return StandaloneMembership(config.node.name, identity, root, shards, brought)
         self.cluster = ClusterMembership(
             config,
             self._runtime,
@@ -455,7 +455,7 @@ class Node:
             shards,
             self._log_driver,
             access=self.access,
-            fitness=self.fitness,
+            serving_status=self.serving_status,
             brought=brought,
             secrets=self.secrets,
             tls=self.tls,
@@ -497,7 +497,7 @@ class Node:
             self.membership.has_lease and not self.membership.seems_unreachable
         )
         wall_ms, states = self._runtime.wall_ms, self.states
-        lost = LostInstances(
+        lost = OrphanedInstances(
             self.registry, parse_keeping(config.persistent.remove_after), wall_ms()
         )
         self._session_driver.remove_lost = lambda: lost.remove(states, wall_ms())
@@ -547,14 +547,14 @@ class Node:
         if cluster is not None:
             self._assemble_home(placement)
         self._assemble_port_loads()
-        self._assemble_absences()
+        self._assemble_offline_subscribers()
         self._assemble_health()
 
     def _assemble_home(self, placement: ShardPlacement) -> None:
         copies = self.push.relayed = RelayedSubscriptions(
             self.topics, self.push, placement.keeps, self._push_driver.offer
         )
-        self.home = self.server.home = Home(copies, self.fitness, self.server.subscribed)
+        self.home = self.server.home = Home(copies, self.serving_status, self.server.subscribed)
 
     def _assemble_port_loads(self) -> None:
         self.port_loads = PortLoads(
@@ -577,15 +577,18 @@ class Node:
             for row in state.rows
         )
 
-    def _assemble_absences(self) -> None:
-        absences, hold = self.push.applied.absences, self.registry.sessions.hold
+    def _assemble_offline_subscribers(self) -> None:
+        offline_subscribers, hold = (
+            self.push.applied.offline_subscribers,
+            self.registry.sessions.hold,
+        )
         backoff_ms = limits.AWAIT_APPLIED_BACKOFF_MS
-        absences.is_overloaded = lambda: (
+        offline_subscribers.is_overloaded = lambda: (
             hold.postpones(0.0, backoff_ms) or self.admission.has_turned_away(backoff_ms)
         )
-        absences.is_unfit = lambda: bool(self.fitness.reason)
+        offline_subscribers.is_unfit = lambda: bool(self.serving_status.reason)
         if self._has_served_before:
-            absences.doubt("restarted", self._started_s, math.inf)
+            offline_subscribers.doubt("restarted", self._started_s, math.inf)
         self.metadata.listeners.append(self._doubt_lost_nodes)
 
     def _doubt_lost_nodes(self, change: MetadataChange) -> None:
@@ -605,13 +608,15 @@ class Node:
                     else limits.AWAIT_APPLIED_FENCED_POLLED_MS
                 )
             now_s = asyncio.get_running_loop().time()
-            self.push.applied.absences.doubt("node_lost", now_s, pause_ms)
+            self.push.applied.offline_subscribers.doubt("node_lost", now_s, pause_ms)
 
     def _await_earlier_subscribers(self) -> None:
         """Begin the time in which they return, which they can only once all ports are open."""
         if self._has_served_before:
-            self.push.applied.absences.end_doubt("restarted")
-            self.push.applied.absences.doubt("restarted", asyncio.get_running_loop().time())
+            self.push.applied.offline_subscribers.end_doubt("restarted")
+            self.push.applied.offline_subscribers.doubt(
+                "restarted", asyncio.get_running_loop().time()
+            )
 
     def _assemble_health(self) -> None:
         own = OwnFacts(

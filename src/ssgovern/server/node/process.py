@@ -15,8 +15,8 @@ from collections.abc import Callable
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.process import allow_connections, loop_factory, resident_bytes
 from ssgovern.runtime.real import RealRuntime, precise_s
+from ssgovern.server.node.bootstrap import NodeBootstrap, with_id
 from ssgovern.server.node.config.keys import ServerConfig
-from ssgovern.server.node.enrolment import Enrolment, with_id
 from ssgovern.server.node.health.redaction import RecentWarnings
 from ssgovern.server.node.node import Node, NodeReady, OpenPort, OpenProtocols
 from ssgovern.server.node.shards.recovery import StartProgress
@@ -90,11 +90,11 @@ async def _run_node(
         gc.disable()
         return node
 
-    enrolment = Enrolment(config, runtime, on_progress)
+    bootstrap = NodeBootstrap(config, runtime, on_progress)
     # Suppress the SDK's log messages while the node seeks its peers or stops. Failed connections
     # are then no reason for a warning.
     logging.getLogger("ssgovern.client").addFilter(
-        lambda _: enrolment.node is not None and not enrolment.node.is_stopping
+        lambda _: bootstrap.node is not None and not bootstrap.node.is_stopping
     )
     loop = asyncio.get_running_loop()
     signals = 0
@@ -105,21 +105,21 @@ async def _run_node(
         if signals > 1:
             log.warning("second signal: stopping at once")
             os._exit(130)
-        enrolment.stop()
+        bootstrap.stop()
 
     def on_lifeline(descriptor: int) -> None:
         loop.remove_reader(descriptor)
-        enrolment.stop()
+        bootstrap.stop()
 
     if lifeline is not None:
         loop.add_reader(lifeline, on_lifeline, lifeline)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, on_signal)
     try:
-        await enrolment.run(new_node)
+        await bootstrap.run(new_node)
     except BaseExceptionGroup as failures:
         raise _first(failures) from failures
-    node = enrolment.node
+    node = bootstrap.node
     return node is not None and node.cluster is not None and node.cluster.has_left
 
 

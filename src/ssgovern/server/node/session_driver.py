@@ -79,7 +79,7 @@ class SessionDriver:
                 self._registry.retry_ends()
             else:
                 frozen = True
-            for session in self._registry.sessions.take_roused():
+            for session in self._registry.sessions.take_heartbeat_requests():
                 if session.connection is not None:
                     session.connection.send_push(HEARTBEAT_PUSH)
             ticks += 1

@@ -6,9 +6,9 @@ report. It runs no task: the push driver calls `check_wait` and `request_reports
 local and in memory. The subscribers of the node's relay count too; see `relayed`.
 
 Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
-position, and no subscriber is missing (see `absences`). A wait is answered exactly once, by its
-deadline. Memory is bounded per subscriber and in total; if a needed report was evicted, the service
-is pushed again.
+position, and no subscriber is missing (see `offline_subscribers`). A wait is answered exactly once,
+by its deadline. Memory is bounded per subscriber and in total; if a needed report was evicted, the
+service is pushed again.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from ssgovern.core.registry.subscriptions import SubscriptionTable, Target
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId, shard_of
 from ssgovern.model.topics import UNVERSIONED, Usage, split_group
 from ssgovern.sdk.client.operating.delivery import CONFIRM_S
-from ssgovern.server.service.absences import Absences, Absentee
 from ssgovern.server.service.min_positions import READ_PAUSE_S, MinPosition, MinPositions
+from ssgovern.server.service.offline_subscribers import OfflineSubscriber, OfflineSubscribers
 from ssgovern.server.service.receiver import PushReceiver, SubscriberIdentity
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.server.service.relayed import (
@@ -47,7 +47,7 @@ from ssgovern.wire.pb import applied_pb2
 
 _REPUSH_S = 0.5
 """Seconds to wait for a requested report before pushing the service to the subscriber again."""
-_ROUSE_S = 0.25
+_REQUEST_HEARTBEAT_AFTER_S = 0.25
 """After lagging for this many seconds, a quiet subscriber is asked to send a heartbeat.
 
 A quiet subscriber is one that normally sends heartbeats less often.
@@ -79,7 +79,7 @@ class _Laggards(NamedTuple):
     """The subscribers that have not applied a position."""
 
     connected: dict[PushReceiver, None]
-    absent: list[Absentee]
+    absent: list[OfflineSubscriber]
 
     def __bool__(self) -> bool:
         return bool(self.connected or self.absent)
@@ -163,7 +163,9 @@ class AppliedPositions:
         self._relays: dict[PushReceiver, None] = {}
         """The connections of nodes' relays, which are no subscribers themselves."""
         self.relay = Relays()
-        self.absences = Absences(lambda session_id: registry.sessions.find(session_id) is not None)
+        self.offline_subscribers = OfflineSubscribers(
+            lambda session_id: registry.sessions.find(session_id) is not None
+        )
         self.min_positions = MinPositions(self.wake_waits)
         self.wake: Callable[[], None] = _nothing
         """Wakes the task that rechecks pending waits and asks subscribers for their positions."""
@@ -180,7 +182,7 @@ class AppliedPositions:
 
     def __repr__(self) -> str:
         return (
-            f"<AppliedPositions waits={self.waits} absent={len(self.absences)} "
+            f"<AppliedPositions waits={self.waits} absent={len(self.offline_subscribers)} "
             f"recent={len(self._recent)}>"
         )
 
@@ -285,7 +287,7 @@ class AppliedPositions:
         self._asking.pop(subscriber, None)
         self._usages.pop(subscriber, None)
         if subscriber.applied is not None:
-            self.absences.on_closed(subscriber.who, targets, subscriber.applied, now_s)
+            self.offline_subscribers.on_closed(subscriber.who, targets, subscriber.applied, now_s)
         self.wake_waits()
 
     # --- waiting ---------------------------------------------------------------------------
@@ -362,13 +364,13 @@ class AppliedPositions:
         if laggards is not None:
             self._forget_gone(wait.key, laggards)
             laggards.absent[:] = self._still_absent(laggards.absent, wait, now_s)
-        is_held_up |= bool(self.absences.doubts(now_s))
+        is_held_up |= bool(self.offline_subscribers.doubts(now_s))
         if laggards is None or not (laggards or is_held_up):
             # Recompute before reporting success: subscribers may have come or gone meanwhile.
             laggards = wait.laggards = self._lacking(wait, now_s)
         if laggards:
             self._prompt(wait, laggards, now_s)
-            self._rouse(wait, laggards, now_s)
+            self._request_heartbeats(wait, laggards, now_s)
         return not (laggards or is_held_up) and wait.relayed.is_applied(self.relay)
 
     def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
@@ -402,22 +404,24 @@ class AppliedPositions:
             and subscriber.applied.get(key, ORIGIN) < target
             and subscriber not in wait.reported
         }
-        absent = self.absences.lacking(key, target, now_s)
+        absent = self.offline_subscribers.lacking(key, target, now_s)
         return _Laggards(connected, self._still_absent(absent, wait, now_s))
 
-    def _still_absent(self, absent: list[Absentee], wait: Wait, now_s: float) -> list[Absentee]:
-        """Leave out the absentees that have returned, have confirmed elsewhere, or have expired."""
+    def _still_absent(
+        self, absent: list[OfflineSubscriber], wait: Wait, now_s: float
+    ) -> list[OfflineSubscriber]:
+        """Leave out the offline subscribers that have returned, confirmed elsewhere, or expired."""
         if not absent:
             return absent
         # Build the set once: thousands of subscribers may have disconnected together.
         back = {receiver.who.session_id for receiver in (*self._audience(wait.key), *wait.reported)}
         back.update(program.who.session_id for program in self.relay.subscribers_of(wait.key))
         return [
-            absentee
-            for absentee in absent
-            if absentee.who.session_id not in back
-            and _short_id(absentee.who) not in wait.found
-            and self.absences.counts(absentee, now_s)
+            offline_subscriber
+            for offline_subscriber in absent
+            if offline_subscriber.who.session_id not in back
+            and _short_id(offline_subscriber.who) not in wait.found
+            and self.offline_subscribers.counts(offline_subscriber, now_s)
         ]
 
     def _forget_gone(self, key: ServiceKey, laggards: _Laggards) -> None:
@@ -426,7 +430,7 @@ class AppliedPositions:
         ]:
             del laggards.connected[subscriber]
             # A subscriber that has disconnected is dropped here, but the wait still counts it,
-            # because `_lacking` finds it in `absences`.
+            # because `_lacking` finds it in `offline_subscribers`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         audience, relays = self._push.subscriptions.audience(key), self._relays
@@ -459,19 +463,19 @@ class AppliedPositions:
             push.resend(subscriber, key, known or ORIGIN)
             self._asking[subscriber] = None
 
-    def _rouse(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
+    def _request_heartbeats(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
         """Request a heartbeat from each lagging subscriber whose session is quiet.
 
         A quiet session sends heartbeats rarely. Asking for one makes a dead subscriber expire
         within a normal TTL.
         """
         wait.lagging_since_s = min(wait.lagging_since_s, now_s)
-        if now_s - wait.lagging_since_s < _ROUSE_S:
+        if now_s - wait.lagging_since_s < _REQUEST_HEARTBEAT_AFTER_S:
             return
         sessions = self._registry.sessions
         for subscriber in laggards.connected:
             if (session := sessions.find(subscriber.who.session_id)) is not None:
-                sessions.rouse(session, now_s * 1000.0)
+                sessions.request_heartbeat(session, now_s * 1000.0)
 
     def request_reports(self) -> bool:
         """Send one batch of report requests; return whether more may remain."""
@@ -505,15 +509,20 @@ class AppliedPositions:
             if self._usage(subscriber, key).rejected_revision >= awaited
         ]
         named, sought_max = limits.AWAIT_APPLIED_NAMED_MAX, limits.AWAIT_APPLIED_SOUGHT_MAX
-        doubts, absent = self.absences.doubts(now_s), laggards.absent
+        doubts, absent = self.offline_subscribers.doubts(now_s), laggards.absent
         response = applied_pb2.AwaitAppliedResponse(
             applied=not laggards,
             lacking_total=len(laggards.connected) + len(absent),
             silent_total=len(silent),
             subscribers_total=len(audience) + len(absent),
             node_lacks=wait.target is None or bool(doubts),
-            doubts=sorted({*doubts, *(absentee.cause for absentee in absent)} - {"disconnected"}),
-            absent=[_short_id(absentee.who) for absentee in absent[:sought_max]],
+            doubts=sorted(
+                {*doubts, *(offline_subscriber.cause for offline_subscriber in absent)}
+                - {"disconnected"}
+            ),
+            absent=[
+                _short_id(offline_subscriber.who) for offline_subscriber in absent[:sought_max]
+            ],
             found=[short_id for short_id in self._confirmed(wait) if short_id in wait.sought],
             rejected=[self._row(subscriber, key, now_s) for subscriber in rejected[:named]],
             rejected_total=len(rejected),
@@ -521,9 +530,9 @@ class AppliedPositions:
         )
         for subscriber in islice(laggards.connected, named):
             response.lacking.append(self._row(subscriber, key, now_s))
-        for absentee in absent[: max(0, named - len(response.lacking))]:
+        for offline_subscriber in absent[: max(0, named - len(response.lacking))]:
             response.lacking.append(
-                _row(absentee.who, Confirmation(absentee.position), None, now_s)
+                _row(offline_subscriber.who, Confirmation(offline_subscriber.position), None, now_s)
             )
             response.lacking[-1].disconnected = True
         for subscriber in silent[:named]:

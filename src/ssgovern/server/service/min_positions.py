@@ -88,8 +88,8 @@ class MinPositions:
             and (is_rechecked or self.position_of(view) >= minimum.position)
         ):
             return True
-        is_fed = any(watch.is_current for watch in watches)
-        if is_fed and asyncio.get_running_loop().time() - read_s >= READ_PAUSE_S:
+        is_connected = any(watch.is_current for watch in watches)
+        if is_connected and asyncio.get_running_loop().time() - read_s >= READ_PAUSE_S:
             self._reading(key)
         return False
 

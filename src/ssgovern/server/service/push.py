@@ -48,7 +48,7 @@ from ssgovern.wire.frames import Kind, MessageType, encode_message
 from ssgovern.wire.pb import raw_pb2
 
 
-class Suspended:
+class SuspendedPositions:
     """Subscribers' positions in a shard that has left this node."""
 
     __slots__ = ("known", "position")
@@ -73,7 +73,7 @@ class PushService:
         self._snapshots = SnapshotCache()
         self._in_flight: TopicChange | None = None
         """The change being fanned out, which some subscribers may not have received yet."""
-        self._suspended: dict[ShardId, Suspended] = {}
+        self._suspended: dict[ShardId, SuspendedPositions] = {}
         registry.followers = self
         self.subscriptions: SubscriptionTable[PushReceiver] = SubscriptionTable()
         self._patterns: Counter[tuple[str, str, str]] = Counter()
@@ -353,7 +353,7 @@ class PushService:
             for key in followed:
                 suspended.known.setdefault(key, suspended.position)
             return
-        suspended = self._suspended[shard] = Suspended(state.position)
+        suspended = self._suspended[shard] = SuspendedPositions(state.position)
         suspended.known.update(dict.fromkeys(followed, state.position))
         in_flight = [] if self._in_flight is None else [self._in_flight]
         own = (topic for topic in self._pending if not isinstance(topic, RelayedTopic))

@@ -47,7 +47,7 @@ from ssgovern.server.service.directories import Directories
 from ssgovern.server.service.health import CheckRunner, TargetPolicy, admit_checks
 from ssgovern.server.service.hosts import Hosts
 from ssgovern.server.service.leases import Leases
-from ssgovern.server.service.pending_ends import PendingEnds
+from ssgovern.server.service.pending_session_ends import PendingSessionEnds
 from ssgovern.server.service.placement import (
     ALL_SHARDS,
     Placement,
@@ -68,15 +68,15 @@ _PAGE_TOKEN_JOINT = " "
 class Proposer(Protocol):
     """Appends records to the logs of this node's shards."""
 
-    def check_room(self, entries: int, size_bytes: int) -> None:
+    def check_capacity(self, entries: int, size_bytes: int) -> None:
         """Raise OverloadedError or ShuttingDownError if the log cannot accept this much now."""
 
     def propose(self, shard: ShardId, record: Record, waiter: Waiter) -> Proposal:
         """Queue a record for the log; the waiter receives its outcome exactly once."""
 
 
-RegistrationStreak = tuple["RegistryService", Proposer, list[ShardState], SessionId, int, int]
-"""The values that the C code needs to propose a streak: consecutive registrations of one client.
+RegistrationBatch = tuple["RegistryService", Proposer, list[ShardState], SessionId, int, int]
+"""The values that the C code needs to propose a batch: consecutive registrations of one client.
 
 They are the registry, its proposer, its shard states, the session's id, the wall time in
 milliseconds, and the apply version.
@@ -150,7 +150,7 @@ class RegistryService:
         self._states = states
         self._proposer = proposer
         self.wall_ms = wall_ms
-        self._pending_ends = PendingEnds()
+        self._pending_ends = PendingSessionEnds()
         self._hosts = Hosts()
         self._hosts.warn_of_stored(states)
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
@@ -208,7 +208,7 @@ class RegistryService:
         instance = registration.instance
         record = self._record_of(session, registration, instance, self.wall_ms(), lease_ms, sender)
         shard = self._admit(record, instance.host)
-        self._proposer.check_room(1, len(record.instance))
+        self._proposer.check_capacity(1, len(record.instance))
         return [self._propose_registration(session, shard, record, waiter)]
 
     def _register_batch(
@@ -230,7 +230,7 @@ class RegistryService:
             (self._admit(record, registration.instance.host), record)
             for record, registration in zip(records, registrations, strict=True)
         ]
-        self._proposer.check_room(len(records), sum(len(record.instance) for record in records))
+        self._proposer.check_capacity(len(records), sum(len(record.instance) for record in records))
         return [self._propose_registration(session, *placement, waiter) for placement in placed]
 
     def _record_of(
@@ -289,10 +289,10 @@ class RegistryService:
         self.registrations += 1
         return self._proposer.propose(shard, record, waiter)
 
-    def begin_streak(self, session: ServerSession) -> RegistrationStreak:
+    def begin_batch(self, session: ServerSession) -> RegistrationBatch:
         """Return the values that the C code needs to handle consecutive registrations.
 
-        The C code handles such a streak itself, without calling `register` for each request.
+        The C code handles such a batch itself, without calling `register` for each request.
         """
         return (
             self,
@@ -303,7 +303,7 @@ class RegistryService:
             self.placement.apply_version,
         )
 
-    def admit_to_streak(self, session: ServerSession, shard: ShardId) -> None:
+    def admit_to_batch(self, session: ServerSession, shard: ShardId) -> None:
         """Prepare a shard for a session's registration, which the caller must propose next.
 
         Raises unless the shard is writable on this node.
@@ -326,7 +326,7 @@ class RegistryService:
     def change_check(self, shard: ShardId, change: log_pb2.CheckChanged, waiter: Waiter) -> None:
         """Propose a new result of a check."""
         self.placement.check_write(shard)
-        self._proposer.check_room(1, change.ByteSize())
+        self._proposer.check_capacity(1, change.ByteSize())
         record = log_pb2.Record(
             time_ms=self.wall_ms(), apply_version=self.placement.apply_version, check_changed=change
         )
@@ -344,7 +344,7 @@ class RegistryService:
         validation.named_instance(request.instance_id)
         shard = shard_of(*key)
         self.placement.check_write(shard)
-        self._proposer.check_room(1, request.ByteSize())
+        self._proposer.check_capacity(1, request.ByteSize())
         record = log_pb2.Record(
             time_ms=self.wall_ms(),
             apply_version=self.placement.apply_version,
@@ -378,7 +378,7 @@ class RegistryService:
         self.placement.check_write(shard)
         sizes.check_instance_size(request.change.ByteSize(), self.instance_bytes_max)
         sizes.check_changed(self._states[shard], key, request.instance_id, request.change)
-        self._proposer.check_room(1, request.ByteSize())
+        self._proposer.check_capacity(1, request.ByteSize())
         record = log_pb2.Record(
             time_ms=self.wall_ms(),
             apply_version=self.placement.apply_version,
@@ -418,7 +418,7 @@ class RegistryService:
                 f"not every node of the cluster has {capability!r} yet: upgrade all, or install"
                 " it where it is missing"
             )
-        self._proposer.check_room(1, size_bytes)
+        self._proposer.check_capacity(1, size_bytes)
         record = PartRecord(capability, body, self.wall_ms(), placement.apply_version)
         self._proposer.propose(shard, record, waiter)
 

@@ -23,7 +23,7 @@ from ssgovern.protocols.dns import messages
 from ssgovern.protocols.dns.names import meaning_of
 from ssgovern.protocols.dns.records import records_of
 from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.wire.pb import model_pb2
 
 
@@ -238,7 +238,7 @@ def test_by_default_a_cut_off_node_answers_its_only_resolver(tmp_path: Path) -> 
 
     async def body(served: Served) -> None:
         await served.registry.register("web", host="127.0.0.1", port=80)
-        with patch.object(Fitness, "may_miss_changes", True):
+        with patch.object(ServingStatus, "may_miss_changes", True):
             port = served.ports["dns"]
             answer = await dns.asyncresolver.resolve_at("127.0.0.1", "web.ssg.", port=port)
         assert str(answer[0]) == "127.0.0.1"

@@ -254,7 +254,7 @@ def test_rejected_proposals_free_the_queue() -> None:
             for n in range(100):
                 rig.propose(str(n))
             await asyncio.sleep(1.0)
-            rig.driver.check_room(limits.UNCOMMITTED_ENTRIES_MAX, limits.UNCOMMITTED_BYTES_MAX)
+            rig.driver.check_capacity(limits.UNCOMMITTED_ENTRIES_MAX, limits.UNCOMMITTED_BYTES_MAX)
             rig.wal.failure = None
 
     simulated(body)
@@ -280,14 +280,14 @@ def test_the_queue_is_bounded_by_entries_and_by_bytes() -> None:
 
     async def body() -> None:
         async with running() as rig:
-            rig.driver.check_room(limits.UNCOMMITTED_ENTRIES_MAX, 0)
+            rig.driver.check_capacity(limits.UNCOMMITTED_ENTRIES_MAX, 0)
             rig.propose("a", host="h" * 200)
             with pytest.raises(OverloadedError):
-                rig.driver.check_room(limits.UNCOMMITTED_ENTRIES_MAX, 0)
+                rig.driver.check_capacity(limits.UNCOMMITTED_ENTRIES_MAX, 0)
             with pytest.raises(OverloadedError):
-                rig.driver.check_room(1, limits.UNCOMMITTED_BYTES_MAX)
+                rig.driver.check_capacity(1, limits.UNCOMMITTED_BYTES_MAX)
             await asyncio.sleep(0.1)
-            rig.driver.check_room(limits.UNCOMMITTED_ENTRIES_MAX, limits.UNCOMMITTED_BYTES_MAX)
+            rig.driver.check_capacity(limits.UNCOMMITTED_ENTRIES_MAX, limits.UNCOMMITTED_BYTES_MAX)
 
     simulated(body)
 
@@ -302,7 +302,7 @@ def test_drain_finishes_pending_proposals() -> None:
         await rig.driver.drain()
         assert all(asker.outcome is not None for asker in askers)
         with pytest.raises(ShuttingDownError):
-            rig.driver.check_room(1, 0)
+            rig.driver.check_capacity(1, 0)
         await task
 
     simulated(body)

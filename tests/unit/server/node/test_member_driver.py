@@ -401,16 +401,16 @@ def test_a_node_that_cannot_serve_sends_no_heartbeats(stage: Stage) -> None:
     assert stage.member.controller_heard
 
 
-def stand_back(stage: Stage) -> asyncio.Task[None]:
+def demote(stage: Stage) -> asyncio.Task[None]:
     assert stage.process.loop is not None
-    return stage.process.loop.create_task(stage.member.stand_back("its disk is slow"))
+    return stage.process.loop.create_task(stage.member.demote("its disk is slow"))
 
 
 def test_a_withdrawn_node_only_fetches_metadata(stage: Stage) -> None:
-    """After `stand_back`, a node only fetches metadata; `come_back` starts a new session."""
+    """After `demote`, a node only fetches metadata; `come_back` starts a new session."""
     stage.controller_is("a:1")
     stage.run(2.0)
-    asked = stand_back(stage)
+    asked = demote(stage)
     stage.run(0.1)
     assert asked.done()
     assert asked.exception() is None
@@ -427,7 +427,7 @@ def test_a_withdrawn_node_only_fetches_metadata(stage: Stage) -> None:
 
 
 def test_a_rejected_withdrawal_starts_a_new_session(stage: Stage) -> None:
-    """After a rejected `stand_back`, the node continues in a new session.
+    """After a rejected `demote`, the node continues in a new session.
 
     The old session is unsafe, because a delayed request could still fence it.
     """
@@ -440,7 +440,7 @@ def test_a_rejected_withdrawal_starts_a_new_session(stage: Stage) -> None:
         return registered(2) if type_ == MessageType.NODE_REGISTER else beaten()
 
     stage.answers = {"a:1": answer}
-    asked = stand_back(stage)
+    asked = demote(stage)
     stage.run(1.0)
     assert isinstance(asked.exception(), OverloadedError)
     assert stage.sessions == [1, 0, 2]

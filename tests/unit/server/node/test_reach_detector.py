@@ -8,7 +8,7 @@ import pytest
 
 from ssgovern.core.controller.state import ClusterState, NodeRow
 from ssgovern.model import NodeId
-from ssgovern.server.node.membership.reach import ReachDetector, is_at_fault, witnesses_of
+from ssgovern.server.node.membership.reach import ReachDetector, is_at_fault, probers_of
 
 
 def at_fault(count: int, broken: list[tuple[int, int]]) -> list[int]:
@@ -61,7 +61,7 @@ def test_a_machine_is_one_witness() -> None:
     for number, machine in enumerate(["a", "a", "b", "b", ""], 1):
         node = NodeId(number)
         state.nodes[node] = NodeRow(node, "", "", "", b"", b"", 1, number != 4, machine=machine)
-    assert witnesses_of(state, NodeId(1)) == [3, 5]
+    assert probers_of(state, NodeId(1)) == [3, 5]
 
 
 def test_only_consecutive_checks_withdraw_a_node() -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
-from ssgovern.server.node.membership.degraded import watch_fitness
-from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.node.membership.degraded import watch_serving_status
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern_sim.world.runtime import SimRuntime
 from ssgovern_sim.world.world import World
 
@@ -24,7 +24,7 @@ class Stage:
         self.world = world
         self.lease_until_ms = 0.0
         self.refusal = ""
-        self.stands_back = ""
+        self.demotion_reason = ""
         self.is_unreachable = False
         self.has_joined = True
         self.told: list[str] = []
@@ -32,8 +32,10 @@ class Stage:
         self._process.start()
 
     async def _main(self, runtime: SimRuntime) -> None:
-        self.fitness = Fitness(asyncio.get_running_loop().time)
-        await watch_fitness(self, self.fitness, self._shed, has_joined=lambda: self.has_joined)
+        self.serving_status = ServingStatus(asyncio.get_running_loop().time)
+        await watch_serving_status(
+            self, self.serving_status, self._shed, has_joined=lambda: self.has_joined
+        )
 
     def _shed(self, error: SsGovernError) -> int:
         self.told.append(error.message)
@@ -73,7 +75,7 @@ def test_a_slow_node_sheds_subscribers_once(stage: Stage) -> None:
     """A node that withdraws because it is slow sheds its subscribers once."""
     stage.lease(60.0)
     stage.run(1.0)
-    stage.lease_until_ms, stage.stands_back = 0.0, "is slow"
+    stage.lease_until_ms, stage.demotion_reason = 0.0, "is slow"
     stage.run(5.0)
     assert stage.told == ["this node is slow: ask another"]
 

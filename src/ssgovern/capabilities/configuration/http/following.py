@@ -90,7 +90,7 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
         if query.model_fields_set:
             raise InvalidArgumentError("a stream has no parameters", field="query")
-        context.watches.check_room(request.caller)
+        context.watches.check_capacity(request.caller)
         return Stream(_events(context, request, items.item_of(request)))
     if not query.wait:
         return await items.item(context, request)

@@ -22,7 +22,7 @@ from ssgovern.capabilities.configuration.releasing.releases import (
     attempt_from_wire,
     attempt_to_wire,
 )
-from ssgovern.core.registry.parts import Described
+from ssgovern.core.registry.parts import EntryDescription
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import DONE, LogPosition, Outcome, ServiceKey
 from ssgovern.model.topics import split_group, topic_of
@@ -212,18 +212,18 @@ class FrozenReleases(NamedTuple):
         )
 
 
-def describe_release(entry: pb.ConfigReleaseEntry) -> Described:
+def describe_release(entry: pb.ConfigReleaseEntry) -> EntryDescription:
     """Describe a release entry for an operator."""
     match entry.WhichOneof("step"):
         case "begun":
-            return Described(key_from_wire(entry.begun.release), "release begun")
+            return EntryDescription(key_from_wire(entry.begun.release), "release begun")
         case "decided":
             story = "release published" if entry.decided.members else "release abandoned"
-            return Described(key_from_wire(entry.decided.release), story)
+            return EntryDescription(key_from_wire(entry.decided.release), story)
         case "prepared":
             story = f"prepared for release {entry.prepared.attempt.release}"
-            return Described(key_from_wire(entry.prepared.published.item), story)
+            return EntryDescription(key_from_wire(entry.prepared.published.item), story)
         case _:
             verb = "published" if entry.settled.HasField("release") else "abandoned"
             story = f"{verb} with release {entry.settled.attempt.release}"
-            return Described(key_from_wire(entry.settled.item), story)
+            return EntryDescription(key_from_wire(entry.settled.item), story)

@@ -243,7 +243,7 @@ class GrpcConnection(TcpConnection):
         if not self.is_leaving:
             (self.session or self).close()
 
-    def _dismiss(self) -> None:
+    def _evict(self) -> None:
         """End the session so that the client reconnects, and does so only once.
 
         Nacos's Python client reconnects when its stream breaks, and again if a health check fails
@@ -451,7 +451,7 @@ class GrpcConnection(TcpConnection):
         client = listening_client(self._id, self.address, app, identity)
         version = body.text("clientVersion")
         self._stated = version, application_of(app), payload.client_ip
-        self.session = NacosSession(self._id, version, client, self._notify, self._dismiss)
+        self.session = NacosSession(self._id, version, client, self._notify, self._evict)
         origin = self.address, payload.client_ip, app, labels.get("module", "")
         self._grpc.moves.on_set_up(self.session, origin)
         self._received_s = self._grpc.loop.time()

@@ -162,7 +162,7 @@ class NacosSubscriptions:
         if not session.is_open:
             return member
         mine = self._services.setdefault(session, {})
-        _check_room(mine, selection)
+        _check_capacity(mine, selection)
         mine[selection] = caller
         hosts, now_s = selection.hosts(copy, dubbo, threshold), self._loop.time()
         self._answered.append(_Answered(now_s, session, selection, hosts))
@@ -328,7 +328,7 @@ class NacosSubscriptions:
         def add(item: SpelledKey, copy: CachedItem) -> None:
             if session.is_open:
                 mine = self._items.setdefault(session, {})
-                _check_room(mine, item)
+                _check_capacity(mine, item)
                 self._stored.followers.add(session.client, copy)
                 if (earlier := mine.get(item)) is not None:
                     self._release(session, earlier)
@@ -441,7 +441,7 @@ class NacosSubscriptions:
             session.close()
 
 
-def _check_room(
+def _check_capacity(
     subscribed: Mapping[ServiceSelection, object] | Mapping[SpelledKey, object], new: object
 ) -> None:
     most = limits.NACOS_SUBSCRIPTIONS_MAX

@@ -106,7 +106,7 @@ class Watch[D: TopicDocument = Instance]:
         return isinstance(self.target, (ServiceKey, ShardPattern))
 
     @property
-    def is_fed(self) -> bool:
+    def is_connected(self) -> bool:
         """Whether each of the watch's shards has a feed that is delivering updates."""
         fed = dict.fromkeys(self.serving.values())
         return len(self.serving) == len(self.shards) and all(feed.is_current for feed in fed)

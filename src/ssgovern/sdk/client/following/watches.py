@@ -516,7 +516,7 @@ class Watches:
                 self.on_settled(feed)
 
     def _refresh(self, watch: Watch[Any], now_ms: int) -> None:
-        if watch.is_fed:
+        if watch.is_connected:
             watch.became_current()
             if self.cache is not None and isinstance(watch.target, Pattern):
                 self.cache.mark_all(watch.target)
@@ -540,7 +540,7 @@ class Watches:
                 self._relieve(watch.serving.get(shard), shard)
                 watch.serving[shard] = feed
         self._narrow(watch)
-        if watch.is_fed and not watch.coming:
+        if watch.is_connected and not watch.coming:
             watch.refused_by.clear()
         self._refresh(watch, self._runtime.wall_ms())
 

@@ -139,7 +139,7 @@ class ProtocolContext:
             self.audit,
             self.outside,
             self.count,
-            self.backend.fitness,
+            self.backend.serving_status,
             self.clients,
         )
         server = HttpServer(
@@ -210,7 +210,7 @@ class ProtocolContext:
             listening = await bind()
         served.stop_accepting = listening.close
         self.clients.connected.append(served.clients)
-        async with served.serving(self.access, self.backend.fitness):
+        async with served.serving(self.access, self.backend.serving_status):
             self.loads.connections[self.name] = served.connection_count
             if isinstance(listening, SharedListener):
                 served.start(listening.run())

@@ -42,7 +42,7 @@ from ssgovern.server.api.http.request import (
 )
 from ssgovern.server.service.access import Access
 from ssgovern.server.service.audit import Audit
-from ssgovern.server.service.fitness import Dismissals, Fitness
+from ssgovern.server.service.serving_status import ClientEvictions, ServingStatus
 
 log = logging.getLogger("ssgovern.http")
 
@@ -337,7 +337,7 @@ class ForeignApp:
         audit: Audit,
         outside: ProxySettings,
         count: Callable[[str], None],
-        fitness: Fitness,
+        serving_status: ServingStatus,
         clients: PortClients,
     ) -> None:
         """`count` is called for each response with its status class, such as `2xx`."""
@@ -351,8 +351,8 @@ class ForeignApp:
         self.outside = outside
         self.listeners = Listeners()
         access.listeners.append(lambda _changed: self.listeners.recheck())
-        self._dismissals = Dismissals(fitness, with_retries=dialect.retries_same_node)
-        fitness.listeners[self.listeners.recheck] = None
+        self._evictions = ClientEvictions(serving_status, with_retries=dialect.retries_same_node)
+        serving_status.listeners[self.listeners.recheck] = None
 
     def stop(self) -> None:
         """End the waiting requests."""
@@ -366,16 +366,16 @@ class ForeignApp:
 
     def maybe_send_away(self, request: Request) -> None:
         """Raise UnavailableError if this node is unfit, and the client is due to try another."""
-        fitness = self._dismissals.fitness
-        if fitness.sends_away and self._dialect.needs_fit_node(request):
+        serving_status = self._evictions.serving_status
+        if serving_status.evicts_clients and self._dialect.needs_fit_node(request):
             # On Boot 2, Spring Cloud Config's client moves on only after a connection error.
             request._scope["extensions"][CLOSE_EXTENSION]()
-            raise fitness.error()
-        if fitness.reason and self._dialect.is_poll(request):
+            raise serving_status.error()
+        if serving_status.reason and self._dialect.is_poll(request):
             client = request.address, request.headers.get("user-agent"), request.raw_path
-            if self._dismissals.is_due(client, request._scope["extensions"][OPENED_EXTENSION]):
+            if self._evictions.is_due(client, request._scope["extensions"][OPENED_EXTENSION]):
                 request.is_sent_away = True
-                raise fitness.error()
+                raise serving_status.error()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""

@@ -37,13 +37,13 @@ async def service_names(
     backend: Backend, namespace: str, group: str, timeout_ms: int
 ) -> list[ServiceKey]:
     """Return the services of a group, or of all groups if it is empty. Raises UnavailableError."""
-    if not backend.fitness.is_alone:
+    if not backend.serving_status.is_alone:
         session = await backend.cluster_client.session()
         return [
             e.key for e in await list_services(session, namespace, group, "", timeout_ms / 1000.0)
         ]
     if not _holds_all(backend.registry):
-        raise backend.fitness.error()
+        raise backend.serving_status.error()
     keys = backend.registry.directories.like(group).after(ServiceKey(namespace, group, ""))
     return list(
         takewhile(lambda key: key.namespace == namespace and group in ("", key.group), keys)

@@ -138,7 +138,7 @@ class CachedTopic[M: Message](CacheEntry):
         """Wait for the first complete copy. Raises UnavailableError or the subscription's error."""
         watch, node = self.watch, self._node
         if not watch.is_loaded and node is not None:
-            if not node.fitness.is_alone:
+            if not node.serving_status.is_alone:
                 await self._settle(self._opened_s + limits.FOREIGN_OWN_SHARDS_AFTER_MS / 1000.0)
             self._maybe_preload(node)
         if not watch.is_loaded:
@@ -150,7 +150,7 @@ class CachedTopic[M: Message](CacheEntry):
         if self.watch.is_loaded or self.watch.error is not None:
             return
         if (own := own_topics(node.registry, self.watch.target)) is None:
-            node.fitness.check_not_alone()
+            node.serving_status.check_not_alone()
         else:
             self.watches.preload(self.watch, own)
 

@@ -21,7 +21,7 @@ from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model.hosts import counted_as
 from ssgovern.server.api.foreign.port_clients import SeenClient
 from ssgovern.server.service.access import Access
-from ssgovern.server.service.fitness import Dismissals, Fitness
+from ssgovern.server.service.serving_status import ClientEvictions, ServingStatus
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.overload import OverloadReport, Shortage
 from ssgovern.transport.shares import Shares
@@ -124,18 +124,18 @@ class TcpPort:
         return (connection.seen for connection in self._connections if connection.seen is not None)
 
     @asynccontextmanager
-    async def serving(self, access: Access, fitness: Fitness) -> AsyncIterator[None]:
+    async def serving(self, access: Access, serving_status: ServingStatus) -> AsyncIterator[None]:
         """Admit connections during the block; then close them and cancel all tasks."""
         access.listeners.append(self._check_rights)
-        send_away = partial(self._send_away, Dismissals(fitness))
-        fitness.listeners[send_away] = None
+        send_away = partial(self._send_away, ClientEvictions(serving_status))
+        serving_status.listeners[send_away] = None
         async with asyncio.TaskGroup() as self._tasks:
             try:
                 yield
             finally:
                 self._tasks = None
                 access.listeners.remove(self._check_rights)
-                del fitness.listeners[send_away]
+                del serving_status.listeners[send_away]
                 for connection in list(self._connections):
                     connection.close()
                 for task in self._running:
@@ -168,8 +168,8 @@ class TcpPort:
         del self._connections[connection]
         self._shares.release(counted_as(connection.address))
 
-    def _send_away(self, dismissals: Dismissals) -> None:
-        before_s = dismissals.fitness.now_s() - limits.DISMISSAL_AGE_MS / 1000.0
+    def _send_away(self, evictions: ClientEvictions) -> None:
+        before_s = evictions.serving_status.now_s() - limits.EVICTION_AGE_MS / 1000.0
         settled = [
             tcp_connection
             for tcp_connection in self._connections
@@ -178,9 +178,9 @@ class TcpPort:
         due = (
             tcp_connection
             for tcp_connection in settled
-            if dismissals.is_due(tcp_connection.address, tcp_connection.opened_s)
+            if evictions.is_due(tcp_connection.address, tcp_connection.opened_s)
         )
-        for connection in islice(due, limits.DISMISSALS_PER_CHECK_MAX):
+        for connection in islice(due, limits.EVICTIONS_PER_CHECK_MAX):
             connection.send_away()
 
     def _check_rights(self, _changed: object) -> None:

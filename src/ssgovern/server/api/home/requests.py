@@ -27,9 +27,9 @@ from ssgovern.server.api.home.subscriptions import RelayedSubscriptions, RelayTa
 from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.api.topics.cache import CacheFullError
 from ssgovern.server.service import validation
-from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.min_positions import MinPosition
 from ssgovern.server.service.placement import mask_from_wire
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.codec import encode, error_to_wire, key_from_wire, key_to_wire
 from ssgovern.wire.frames import Kind, MessageType
@@ -47,11 +47,11 @@ class Home:
     def __init__(
         self,
         copies: RelayedSubscriptions,
-        fitness: Fitness,
+        serving_status: ServingStatus,
         subscribed: Callable[[], list[NativeConnection]],
     ) -> None:
         self.copies = copies
-        self._fitness = fitness
+        self._serving_status = serving_status
         self._subscribed = subscribed
         self._service_of: dict[NativeConnection, str] = {}
         """The clients that have chosen this node as the primary of their service."""
@@ -73,19 +73,23 @@ class Home:
         relayed = _relay_target(target)
         if relayed is None or len(positions) > _KNOWN_MAX:
             raise ShardUnavailableError("only a holder can serve this subscription")
-        self._check_room(connection, relayed, request.relay_for[: limits.CLIENT_NAME_BYTES_MAX])
+        self._check_capacity(connection, relayed, request.relay_for[: limits.CLIENT_NAME_BYTES_MAX])
         now_s = asyncio.get_running_loop().time()
         known = {key: MinPosition(position, now_s) for key, position in positions.items()}
         if (followed := self.copies.ready(relayed, known)) is not None:
-            connection.host.push.applied.absences.forget(connection.who.session_id, target)
+            connection.host.push.applied.offline_subscribers.forget(
+                connection.who.session_id, target
+            )
             return [topic.key for topic in followed.topics()]
         held = partial(self._hold, connection, request_id, request, relayed, known)
         _answer_later(connection, MessageType.SUBSCRIBE, request_id, held)
         return None
 
-    def _check_room(self, connection: NativeConnection, target: RelayTarget, service: str) -> None:
-        if self._fitness.reason:
-            raise ShardMovedError(self._fitness.error().message)
+    def _check_capacity(
+        self, connection: NativeConnection, target: RelayTarget, service: str
+    ) -> None:
+        if self._serving_status.reason:
+            raise ShardMovedError(self._serving_status.error().message)
         if self.copies.keeps(_shard_of(target)):
             raise ShardMovedError("this node holds the shard itself: refresh the shard map")
         try:
@@ -222,7 +226,9 @@ class Home:
 def _note_absent(connection: NativeConnection, target: Target) -> None:
     """Let waits count a client, which uses an older state until some node serves it."""
     host = connection.host
-    host.push.applied.absences.add(connection.who, [target], "moving", host.now_ms() / 1000.0)
+    host.push.applied.offline_subscribers.add(
+        connection.who, [target], "moving", host.now_ms() / 1000.0
+    )
 
 
 def _answer_later(

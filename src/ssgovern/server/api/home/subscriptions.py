@@ -32,7 +32,7 @@ _TICK_S = 0.5
 _UNUSED_S = 30.0
 
 
-class Followed(CacheEntry):
+class RelaySubscription(CacheEntry):
     """One subscription of the relay."""
 
     __slots__ = ("_is_followed", "_on_closed", "awaited", "reported_ms", "stale_since_ms", "watch")
@@ -42,7 +42,7 @@ class Followed(CacheEntry):
         target: RelayTarget,
         watches: Watches,
         is_followed: Callable[[RelayTarget], bool],
-        on_closed: Callable[[Followed], None],
+        on_closed: Callable[[RelaySubscription], None],
     ) -> None:
         super().__init__()
         self._is_followed, self._on_closed = partial(is_followed, target), on_closed
@@ -72,7 +72,7 @@ class Followed(CacheEntry):
         """Do nothing: the next tick finds that the watch is not fed."""
 
     @property
-    def is_fed(self) -> bool:
+    def is_connected(self) -> bool:
         """Whether a holder is sending its changes."""
         return self.watch.is_current and self.watch.error is None
 
@@ -102,21 +102,27 @@ class RelayedSubscriptions:
         self.min_positions = cache.min_positions
         self._push = push
         self._offer = offer
-        self._table: CacheTable[RelayTarget, Followed] = cache.add_table("topics", _UNUSED_S)
-        self._followed = self._table.entries
-        self._targets: dict[ShardId, dict[RelayTarget, Followed]] = {}
+        self._table: CacheTable[RelayTarget, RelaySubscription] = cache.add_table(
+            "topics", _UNUSED_S
+        )
+        self._subscription = self._table.entries
+        self._targets: dict[ShardId, dict[RelayTarget, RelaySubscription]] = {}
         """The same, by shard."""
         cache.on_relayed = self._on_change
 
     def __len__(self) -> int:
-        return len(self._followed)
+        return len(self._subscription)
 
     # --- subscriptions ---------------------------------------------------------------------
 
-    def get(self, target: RelayTarget) -> Followed | None:
+    def get(self, target: RelayTarget) -> RelaySubscription | None:
         """Return the subscription of a target that is relayed."""
-        followed = self._followed.get(target)
-        return None if followed is None or self.keeps(followed.watch.shards[0]) else followed
+        subscription = self._subscription.get(target)
+        return (
+            None
+            if subscription is None or self.keeps(subscription.watch.shards[0])
+            else subscription
+        )
 
     def make_room(self, target: RelayTarget) -> None:
         """Raise CacheFullError if the node cannot follow another target."""
@@ -124,37 +130,41 @@ class RelayedSubscriptions:
 
     def ready(
         self, target: RelayTarget, known: Mapping[ServiceKey, MinPosition]
-    ) -> Followed | None:
+    ) -> RelaySubscription | None:
         """Return a target's copy if a subscriber with these positions may have it now."""
-        followed = self._table.use(target)
-        if followed is None or not followed.is_fed or not self._includes(target, known):
+        subscription = self._table.use(target)
+        if (
+            subscription is None
+            or not subscription.is_connected
+            or not self._includes(target, known)
+        ):
             return None
-        return followed
+        return subscription
 
     async def until_ready(
         self, target: RelayTarget, known: Mapping[ServiceKey, MinPosition]
-    ) -> Followed:
+    ) -> RelaySubscription:
         """Follow a target, and return it once `ready` would. Raises SsGovernError."""
         try:
-            followed = self._follow(target, (await self.cache.connect()).watches)
+            subscription = self._follow(target, (await self.cache.connect()).watches)
         except SsGovernError as error:
             # The client would take the relay's own error for the end of its subscription.
             raise ShardMovedError(f"this node cannot relay: {error.message}") from error
-        followed.awaited += 1
+        subscription.awaited += 1
         try:
             async with asyncio.timeout(READY_S):
-                while not (followed.is_fed and self._includes(target, known)):
-                    if followed.is_fed:
+                while not (subscription.is_connected and self._includes(target, known)):
+                    if subscription.is_connected:
                         await asyncio.sleep(READ_PAUSE_S)
-                    await followed.watch.settled.wait()
-                    if followed.watch.error is not None:
-                        raise ShardUnavailableError(followed.watch.error.message)
+                    await subscription.watch.settled.wait()
+                    if subscription.watch.error is not None:
+                        raise ShardUnavailableError(subscription.watch.error.message)
         except TimeoutError:
             raise ShardUnavailableError(f"no holder has sent {target} to this node") from None
         finally:
-            followed.awaited -= 1
+            subscription.awaited -= 1
             self._table.use(target)
-        return followed
+        return subscription
 
     def _includes(self, target: RelayTarget, known: Mapping[ServiceKey, MinPosition]) -> bool:
         """Whether a copy has all that a new subscriber must get. If not, refresh it."""
@@ -162,19 +172,19 @@ class RelayedSubscriptions:
         lacking = [key for key, minimum in known.items() if not ensure_at_least(key, minimum)]
         return self.min_positions.is_complete(partial(_covers, target)) and not lacking
 
-    def _follow(self, target: RelayTarget, watches: Watches) -> Followed:
-        if (followed := self._followed.get(target)) is None:
+    def _follow(self, target: RelayTarget, watches: Watches) -> RelaySubscription:
+        if (subscription := self._subscription.get(target)) is None:
             on_closed = partial(self._release, target, watches)
-            followed = Followed(target, watches, self._push.is_followed, on_closed)
-            self._followed[target] = followed
-            self._targets.setdefault(followed.watch.shards[0], {})[target] = followed
-        return followed
+            subscription = RelaySubscription(target, watches, self._push.is_followed, on_closed)
+            self._subscription[target] = subscription
+            self._targets.setdefault(subscription.watch.shards[0], {})[target] = subscription
+        return subscription
 
-    def _covering(self, key: ServiceKey) -> list[Followed]:
+    def _covering(self, key: ServiceKey) -> list[RelaySubscription]:
         targets = self._targets.get(shard := shard_of(*key))
         if targets is None or self.keeps(shard):
             return []
-        return [followed for target, followed in targets.items() if _covers(target, key)]
+        return [subscription for target, subscription in targets.items() if _covers(target, key)]
 
     def _on_change(self, change: TopicChange) -> None:
         topic = change.topic
@@ -217,28 +227,30 @@ class RelayedSubscriptions:
     def _newly_unfed(self) -> list[RelayTarget]:
         """A change to another holder usually takes less than a tick, and interrupts nobody."""
         found = []
-        for target, followed in self._followed.items():
-            before_ms, since_ms = followed.stale_since_ms, followed.watch.stale_since_ms
-            followed.stale_since_ms = since_ms
-            if since_ms is not None and before_ms == since_ms != followed.reported_ms:
-                followed.reported_ms = since_ms
+        for target, subscription in self._subscription.items():
+            before_ms, since_ms = subscription.stale_since_ms, subscription.watch.stale_since_ms
+            subscription.stale_since_ms = since_ms
+            if since_ms is not None and before_ms == since_ms != subscription.reported_ms:
+                subscription.reported_ms = since_ms
                 found += [target] if self._push.is_followed(target) else []
         return found
 
     def _hand_over(self, shard: ShardId) -> None:
         """Serve the subscribers of a shard that has come to this node from the shard itself."""
-        for target, followed in list(self._targets[shard].items()):
-            for key in followed.watch.views:
+        for target, subscription in list(self._targets[shard].items()):
+            for key in subscription.watch.views:
                 for subscriber in self._push.subscriptions.audience(key):
                     self._push.resend(subscriber, key, ORIGIN)
             self._table.drop(target)
 
-    def _release(self, target: RelayTarget, watches: Watches, followed: Followed) -> None:
-        shard = followed.watch.shards[0]
+    def _release(
+        self, target: RelayTarget, watches: Watches, subscription: RelaySubscription
+    ) -> None:
+        shard = subscription.watch.shards[0]
         del self._targets[shard][target]
         if not self._targets[shard]:
             del self._targets[shard]
-        watches.release(followed.watch, followed)
+        watches.release(subscription.watch, subscription)
 
 
 def _covers(target: RelayTarget, key: ServiceKey) -> bool:

@@ -12,9 +12,9 @@ from typing import Any, Protocol
 from ssgovern.runtime import Runtime
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.health.findings import Health
-from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.wire.pb import native_pb2
 
 
@@ -46,7 +46,7 @@ class Backend(Protocol):
         """The client for all writes and for requests to other nodes."""
 
     @property
-    def fitness(self) -> Fitness:
+    def serving_status(self) -> ServingStatus:
         """Whether the node is fit to serve. Unlike `not_ready`, it ignores a short election."""
 
     def not_ready(self) -> str:

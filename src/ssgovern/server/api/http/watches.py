@@ -35,9 +35,9 @@ class WaitingRequests:
     def one_more(self, wakeup: asyncio.Event, caller: str) -> Iterator[None]:
         """Count a request as waiting for the duration of the block.
 
-        `wakeup` is set when `stop` is called. Raises the same errors as `check_room`.
+        `wakeup` is set when `stop` is called. Raises the same errors as `check_capacity`.
         """
-        self.check_room(caller)
+        self.check_capacity(caller)
         self._waiting[wakeup] = None
         self._shares.acquire(caller)
         try:
@@ -46,7 +46,7 @@ class WaitingRequests:
             self._shares.release(caller)
             del self._waiting[wakeup]
 
-    def check_room(self, caller: str) -> None:
+    def check_capacity(self, caller: str) -> None:
         """Raise unless the caller may start another waiting request.
 
         Raises OverloadedError if the caller's share is used up, and ShuttingDownError if the node

@@ -56,7 +56,7 @@ from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.guards import Permit
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.receiver import SubscriberIdentity
-from ssgovern.server.service.registry import RegistrationStreak, RegistryService
+from ssgovern.server.service.registry import RegistrationBatch, RegistryService
 from ssgovern.server.service.relayed import RELAY_ROLE
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import decode, error_to_wire
@@ -163,7 +163,7 @@ class ConnectionHost(Protocol):
     def opened(self, connection: NativeConnection) -> None:
         """Admit a new connection, or raise OverloadedError."""
 
-    def check_room(self, connection: NativeConnection) -> None:
+    def check_capacity(self, connection: NativeConnection) -> None:
         """Raise OverloadedError if this client exceeds a connection limit."""
 
     def peer_hello(self, connection: NativeConnection, request_id: int, body: bytes) -> None:
@@ -663,7 +663,7 @@ class NativeConnection(FrameConnection):
                 field="session_id",
             )
         check_text("client_name", request.client_name, limits.CLIENT_NAME_BYTES_MAX)
-        self.host.check_room(self)
+        self.host.check_capacity(self)
         if not session_secret_matches(request.session_id, request.session_secret):
             raise SessionForeignError("the session belongs to someone else: wrong secret")
         if self.host.stopping:
@@ -744,11 +744,11 @@ class NativeConnection(FrameConnection):
             waiter.expect(proposals)
         self.in_flight += 1
 
-    def _begin_streak(self) -> RegistrationStreak | None:
-        """Prepare to handle a streak: a series of consecutive registrations on this connection.
+    def _begin_batch(self) -> RegistrationBatch | None:
+        """Prepare to handle a batch: a series of consecutive registrations on this connection.
 
-        The checks that `on_frame` makes for each request are made here once for the whole streak.
-        Return None if a check fails. This method and `_admit_to_streak` are called only by the C
+        The checks that `on_frame` makes for each request are made here once for the whole batch.
+        Return None if a check fails. This method and `_admit_to_batch` are called only by the C
         version of `_handle_frames`.
         """
         session, host, transport = self.session, self.host, self.transport
@@ -757,15 +757,15 @@ class NativeConnection(FrameConnection):
         if transport is None or transport.is_closing():
             return None
         host.registry.sessions.touch(session, host.now_ms())
-        return host.registry.begin_streak(session)
+        return host.registry.begin_batch(session)
 
-    def _admit_to_streak(self, key: ServiceKey, shard: ShardId) -> None:
+    def _admit_to_batch(self, key: ServiceKey, shard: ShardId) -> None:
         """Raise unless the client may register instances of a service on this node."""
         host, session = self.host, self.session
-        assert session is not None, "a streak has begun"
+        assert session is not None, "a batch has begun"
         if host.access.enforced:
             host.access.check(self.principal, "register", *key)
-        host.registry.admit_to_streak(session, shard)
+        host.registry.admit_to_batch(session, shard)
 
     def _on_deregister(self, session: ServerSession, request_id: int, body: bytes) -> None:
         self.take_slot()

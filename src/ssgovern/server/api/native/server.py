@@ -175,7 +175,9 @@ class NativeServer:
             descriptors=self._descriptors.most,
             spare=0 if peers is None else limits.PEER_CONNECTIONS_MAX,
         )
-        self._limits.on_refusal = lambda now_ms: push.applied.absences.doubt("full", now_ms / 1000)
+        self._limits.on_refusal = lambda now_ms: push.applied.offline_subscribers.doubt(
+            "full", now_ms / 1000
+        )
         self._unauthenticated: dict[NativeConnection, float] = {}
         self._congested: dict[NativeConnection, tuple[float, int]] = {}
         self._quiet_unparked: dict[NativeConnection, None] = {}
@@ -367,7 +369,7 @@ class NativeServer:
             stranger.abort()
         self._unauthenticated[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
 
-    def check_room(self, connection: NativeConnection) -> None:
+    def check_capacity(self, connection: NativeConnection) -> None:
         self._limits.check(connection.address, self.now_ms())
         if self._descriptors.are_short(connection.transport):
             self._descriptors.on_turned_away("the native port")

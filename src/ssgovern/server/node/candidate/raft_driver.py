@@ -227,7 +227,7 @@ class RaftDriver:
         UnavailableError means that leadership was lost. The change may then be committed,
         discarded, or completed by the next leader.
         """
-        self._check_room()
+        self._check_capacity()
         voters = tuple(voters)
         result = self._raft.change_members(voters, learners)
         if result is Refusal.NOT_CAUGHT_UP and set(voters) <= {*self.candidates, *self.learners}:
@@ -286,10 +286,10 @@ class RaftDriver:
         return any(isinstance(entry.payload, bytes) for entry in entries)
 
     def _propose(self, body: bytes) -> Accepted:
-        self._check_room()
+        self._check_capacity()
         return self._accepted(self._raft.propose(body))
 
-    def _check_room(self) -> None:
+    def _check_capacity(self) -> None:
         if self._closed:
             raise ShuttingDownError("this node is stopping")
         if len(self._waiters) >= limits.METADATA_WAITING_MAX:

@@ -584,7 +584,7 @@ class ServerConfig(Section):
 
     @property
     def needs_id(self) -> bool:
-        """Whether `node.enrolment` has yet to choose this node's id and role."""
+        """Whether `node.bootstrap` has yet to choose this node's id and role."""
         return bool(self.cluster.peers) and not self.is_clustered
 
     @property

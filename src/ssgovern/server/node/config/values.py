@@ -17,7 +17,7 @@ from ssgovern.model import Reach, ServiceKey, check_name
 from ssgovern.model.hosts import is_loopback, is_url, network_in, port_in, without_brackets
 from ssgovern.model.origins import origin_of
 from ssgovern.server.node.config.topology import parse_address, parse_candidates, parse_seeds
-from ssgovern.server.service.lost import RetentionRule
+from ssgovern.server.service.orphaned_instances import RetentionRule
 from ssgovern.transport.handshake import SECRETS_MAX
 
 DURABILITY = re.compile(r"interval\(\s*([0-9]{1,6})\s*ms\s*\)")

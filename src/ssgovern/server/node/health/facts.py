@@ -77,7 +77,7 @@ class OwnFacts:
             descriptors_max=self.descriptors.most,
             descriptors_open=machine.descriptors_open(len(self.server)),
             expired_tokens=self.server.access.uses.refusals,
-            slow=self.cluster is not None and self.cluster.member.stands_back == SLOW,
+            slow=self.cluster is not None and self.cluster.member.demotion_reason == SLOW,
         )
         facts.status.details.ClearField("periods")
         machine.add_disk(facts, self.config.data_dir, identity.FILE)

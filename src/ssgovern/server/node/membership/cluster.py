@@ -45,22 +45,22 @@ from ssgovern.server.node.membership.data_loss import DataLoss
 from ssgovern.server.node.membership.degraded import (
     CHECK_INTERVAL_S,
     SlowNodeMonitor,
-    watch_fitness,
+    watch_serving_status,
 )
+from ssgovern.server.node.membership.degraded_conditions import DegradedConditions
 from ssgovern.server.node.membership.hand_over import ShutdownHandOver
-from ssgovern.server.node.membership.handicaps import Handicaps
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.membership.member_driver import MemberDriver
 from ssgovern.server.node.membership.metadata import MetadataChange
 from ssgovern.server.node.membership.moved_peers import MovedPeers
+from ssgovern.server.node.membership.peer_prober import PeerProber
 from ssgovern.server.node.membership.reach_monitor import ReachMonitor
-from ssgovern.server.node.membership.witness import Witness
 from ssgovern.server.node.shards.host import ShardHost
 from ssgovern.server.node.shards.hosted import HostedShards
 from ssgovern.server.node.shards.log_driver import LogDriver
 from ssgovern.server.node.space import when_it_fits
 from ssgovern.server.service.access import Access
-from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.transport.handshake import PeerHello, PeerIdentity
 from ssgovern.transport.links import PeerLinks
 from ssgovern.transport.refusals import Refusals
@@ -85,7 +85,7 @@ class ClusterMembership:
         log_driver: LogDriver,
         *,
         access: Access,
-        fitness: Fitness,
+        serving_status: ServingStatus,
         brought: AccessState,
         secrets: ClusterSecrets,
         tls: NodeTls | None,
@@ -106,7 +106,7 @@ class ClusterMembership:
         self._shards = shards
         self._log_driver = log_driver
         self._access = access
-        self._fitness = fitness
+        self._serving_status = serving_status
         self._brought = brought
         self._secrets = secrets
         self._open_disk = open_disk
@@ -157,15 +157,15 @@ class ClusterMembership:
         )
         self.refused_registrations = Refusals(self._runtime.wall_ms)
         self.member = self._member_driver()
-        self._handicaps = Handicaps(
+        self._degraded_conditions = DegradedConditions(
             self.metadata, self.links, log_driver, lambda: tls is not None and tls.has_expired
         )
-        self._witness = Witness(identity.node_id, self.metadata, self.links)
+        self._prober = PeerProber(identity.node_id, self.metadata, self.links)
         self._reach = ReachMonitor(
             identity.node_id,
             self.metadata,
             self.links,
-            self._witness,
+            self._prober,
             self.member,
             self.acceptor.has_link_from,
         )
@@ -298,13 +298,16 @@ class ClusterMembership:
             self.metadata,
             self.member,
             lambda: self._log_driver.busy_since,
-            self._handicaps.check,
+            self._degraded_conditions.check,
         )
         monitoring = monitor.run(lambda: self.candidate)
         tasks.append(group.create_task(monitoring, name="pace"))
         tasks.append(group.create_task(self._reach.run(lambda: self.candidate), name="reach"))
-        shedding = watch_fitness(
-            self.member, self._fitness, self._server.send_away, has_joined=self._joined.is_set
+        shedding = watch_serving_status(
+            self.member,
+            self._serving_status,
+            self._server.send_away,
+            has_joined=self._joined.is_set,
         )
         tasks.append(group.create_task(shedding, name="lease"))
         if self._config.protocols:
@@ -314,14 +317,14 @@ class ClusterMembership:
         """While the node is unfit, find out whether its ports can still pass requests on."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            if self._fitness.reason:
+            if self._serving_status.reason:
                 voters = [node.id for node in self.metadata.state.sorted_nodes() if node.candidate]
-                reached = {self.identity.node_id, *await self._witness.reached(voters)}
+                reached = {self.identity.node_id, *await self._prober.reached(voters)}
                 is_minority = 2 * len(reached.intersection(voters)) <= len(voters)
-                self._fitness.is_alone = is_minority and bool(self._fitness.reason)
+                self._serving_status.is_alone = is_minority and bool(self._serving_status.reason)
                 others = (node_id for node_id in voters if node_id != self.identity.node_id)
                 running = sum(not self.links.is_refused(node_id) for node_id in others)
-                self._fitness.others_may_run = 2 * running > len(voters)
+                self._serving_status.others_may_run = 2 * running > len(voters)
 
     async def leave(self) -> None:
         self._shards.stopping = True
@@ -445,7 +448,7 @@ class ClusterMembership:
 
     async def on_peer_request(self, source: NodeId, type_: int, body: bytes) -> bytes:
         if type_ == MessageType.REACH:
-            return await self._witness.answer(source, body)
+            return await self._prober.answer(source, body)
         if type_ == MessageType.PORT_LOAD:
             return self.on_port_load(body)
         if self.candidate is None:
@@ -525,8 +528,8 @@ class ClusterMembership:
     def not_ready(self) -> str:
         if missing := self.waiting_for():
             return f"waiting for {missing}"
-        if self.member.stands_back:
-            return f"{self.member.stands_back.removeprefix('is ')}: others do its work"
+        if self.member.demotion_reason:
+            return f"{self.member.demotion_reason.removeprefix('is ')}: others do its work"
         if self.member.is_unreachable:
             return "unreachable: most other nodes cannot reach it; check the firewall and the MTU"
         if not self.member.session:

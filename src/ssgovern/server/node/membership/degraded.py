@@ -22,7 +22,7 @@ from ssgovern.server.node.candidate.candidate import Candidate
 from ssgovern.server.node.membership.hand_over import hand_over_controller
 from ssgovern.server.node.membership.member_driver import MemberDriver
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.serving_status import ServingStatus
 
 log = logging.getLogger("ssgovern.node")
 
@@ -75,10 +75,10 @@ class SlownessDetector:
 
 
 class SlowNodeMonitor:
-    """Hands this node's roles to other nodes while it is slow or has a handicap.
+    """Hands this node's roles to other nodes while it is slow or has a degraded condition.
 
-    `busy_since` returns the start time of the disk write in progress, if any. `handicap` is
-    `Handicaps.check`.
+    `busy_since` returns the start time of the disk write in progress, if any. `degraded_condition`
+    is `DegradedConditions.check`.
     """
 
     def __init__(
@@ -87,9 +87,9 @@ class SlowNodeMonitor:
         metadata: Metadata,
         member: MemberDriver,
         busy_since: Callable[[], float | None],
-        handicap: Callable[[], Awaitable[str]],
+        degraded_condition: Callable[[], Awaitable[str]],
     ) -> None:
-        self._handicap = handicap
+        self._degraded_condition = degraded_condition
         self._node = node
         self._metadata = metadata
         self._member = member
@@ -104,26 +104,26 @@ class SlowNodeMonitor:
             due = loop.time() + CHECK_INTERVAL_S
             await asyncio.sleep(CHECK_INTERVAL_S)
             detector.check(self._busy_since(), missed=int((loop.time() - due) / CHECK_INTERVAL_S))
-            fault = await self._handicap() or (SLOW if detector.is_slow else "")
+            fault = await self._degraded_condition() or (SLOW if detector.is_slow else "")
             state = self._metadata.state
-            if member.stands_back:
+            if member.demotion_reason:
                 if not fault or misses(state, self._node):
                     why = "the cluster needs it" if fault else "it keeps up"
                     log.warning("this node takes part again: %s", why)
                     member.come_back()
             elif fault and member.takes_part and can_spare(state, self._node):
-                await self._stand_back(candidate(), fault)
+                await self._demote(candidate(), fault)
 
-    async def _stand_back(self, candidate: Candidate | None, fault: str) -> None:
+    async def _demote(self, candidate: Candidate | None, fault: str) -> None:
         log.warning("this node %s: handing its roles to other nodes until it recovers", fault)
         await hand_over_controller(candidate)
         if not self._member.takes_part:
-            # Shutdown began during the await above, and it is no longer safe to call `stand_back`.
+            # Shutdown began during the await above, and it is no longer safe to call `demote`.
             # The controller would promote other nodes at once, while this node kept its lease and
             # could still act as primary.
             return
         try:
-            await self._member.stand_back(fault)
+            await self._member.demote(fault)
         except SsGovernError as error:
             log.warning("could not hand over this node's roles: %s", error)
             await asyncio.sleep(_RETRY_S)
@@ -134,29 +134,29 @@ class MemberStatus(Protocol):
 
     lease_until_ms: float
     refusal: str
-    stands_back: str
+    demotion_reason: str
     is_unreachable: bool
 
 
 def _why_unfit(member: MemberStatus, without_lease_ms: float) -> str:
     if member.refusal:
         return "is rejected by its cluster"
-    if member.stands_back:
-        return member.stands_back
+    if member.demotion_reason:
+        return member.demotion_reason
     if member.is_unreachable:
         return "cannot be reached by most of its cluster"
     is_cut_off = without_lease_ms >= limits.NODE_CUT_OFF_AFTER_MS
     return "is cut off from its cluster and receives no changes" if is_cut_off else ""
 
 
-async def watch_fitness(
+async def watch_serving_status(
     member: MemberStatus,
-    fitness: Fitness,
+    serving_status: ServingStatus,
     shed: Callable[[SsGovernError], int],
     *,
     has_joined: Callable[[], bool],
 ) -> None:
-    """Keep `fitness` up to date, and disconnect the native subscribers when the node becomes unfit.
+    """Keep `serving_status` current, and disconnect native subscribers when the node becomes unfit.
 
     The node's data is then stale or absent, so clients should move to another node. A client that
     finds none may reconnect here. It is then served after all, unless the cluster has rejected this
@@ -171,13 +171,15 @@ async def watch_fitness(
         now_ms = loop.time() * 1000.0
         # The end of a session resets the lease to 0.
         leased_ms = (member.lease_until_ms or leased_ms) if has_joined() else now_ms
-        fitness.on_checked(_why_unfit(member, now_ms - leased_ms))
-        is_registering = not (member.lease_until_ms or member.stands_back or member.is_unreachable)
+        serving_status.on_checked(_why_unfit(member, now_ms - leased_ms))
+        is_registering = not (
+            member.lease_until_ms or member.demotion_reason or member.is_unreachable
+        )
         if member.refusal:
             shed(UnavailableError(f"the cluster rejected this node: {member.refusal}"))
-        elif not fitness.reason:
+        elif not serving_status.reason:
             is_shed = False
         elif not (is_shed or is_registering):
             is_shed = True
-            count = shed(fitness.error())
-            log.warning("this node %s: %d clients sent elsewhere", fitness.reason, count)
+            count = shed(serving_status.error())
+            log.warning("this node %s: %d clients sent elsewhere", serving_status.reason, count)

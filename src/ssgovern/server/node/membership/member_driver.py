@@ -139,7 +139,7 @@ class MemberDriver:
         # Maps each target that timed out to the time until which it has the lowest priority.
         self._timed_out: dict[_Target, float] = {}
         self._leaving = False
-        self.stands_back = ""
+        self.demotion_reason = ""
         """Why this node has given up its roles and paused registration, such as "is slow"."""
         self.is_unreachable = False
         """Whether this node stays without a session because most of its peers cannot reach it."""
@@ -165,7 +165,7 @@ class MemberDriver:
 
     @property
     def _has_withdrawn(self) -> bool:
-        return bool(self.stands_back) or self.is_unreachable or self._abandoned != 0
+        return bool(self.demotion_reason) or self.is_unreachable or self._abandoned != 0
 
     @property
     def controller_heard(self) -> bool:
@@ -201,7 +201,7 @@ class MemberDriver:
         """Stop heartbeats and registration permanently, but keep following the metadata."""
         self._leaving = True
 
-    async def stand_back(self, why: str) -> None:
+    async def demote(self, why: str) -> None:
         """End the session so that other nodes take over immediately, and pause registration.
 
         Raises OverloadedError if the cluster cannot spare this node, or the request's error. After
@@ -211,7 +211,7 @@ class MemberDriver:
         request = peer_pb2.NodeStoppingRequest(
             node_id=self._me, session=self.session, if_spared=True
         )
-        self.stands_back = why
+        self.demotion_reason = why
         self._lose_session(self.session, f"it {why}")
         deadline = self._loop.time() + limits.NODE_REQUEST_TIMEOUT_MS / 1000.0
         try:
@@ -221,8 +221,8 @@ class MemberDriver:
             raise
 
     def come_back(self) -> None:
-        """Resume registration after `stand_back`."""
-        self.stands_back = ""
+        """Resume registration after `demote`."""
+        self.demotion_reason = ""
         self.wake()
 
     def set_unreachable(self, *, is_unreachable: bool) -> None:

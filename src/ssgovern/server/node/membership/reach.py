@@ -23,7 +23,7 @@ _RELAPSE_S: Final = 600.0
 """If a node withdraws again this soon after its return, its probation doubles."""
 
 
-def witnesses_of(state: ClusterState, me: NodeId) -> list[NodeId]:
+def probers_of(state: ClusterState, me: NodeId) -> list[NodeId]:
     """Return one node of each other machine, a live one if possible.
 
     A machine counts once, because all its nodes share one network.

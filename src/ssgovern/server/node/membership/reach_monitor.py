@@ -20,8 +20,8 @@ from ssgovern.server.node.candidate.candidate import Candidate
 from ssgovern.server.node.membership.hand_over import hand_over_controller
 from ssgovern.server.node.membership.member_driver import MemberDriver
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.server.node.membership.reach import ReachDetector, is_at_fault, witnesses_of
-from ssgovern.server.node.membership.witness import ANSWER_MS, Witness
+from ssgovern.server.node.membership.peer_prober import ANSWER_MS, PeerProber
+from ssgovern.server.node.membership.reach import ReachDetector, is_at_fault, probers_of
 from ssgovern.transport.links import PeerLinks
 from ssgovern.transport.signal import Signal
 from ssgovern.wire.codec import decode, encode
@@ -64,14 +64,14 @@ class ReachMonitor:
         me: NodeId,
         metadata: Metadata,
         links: PeerLinks,
-        witness: Witness,
+        prober: PeerProber,
         member: MemberDriver,
         has_link_from: Callable[[NodeId], bool],
     ) -> None:
         self._me = me
         self._metadata = metadata
         self._links = links
-        self._witness = witness
+        self._prober = prober
         self._member = member
         self._has_link_from = has_link_from
         self._detector = ReachDetector()
@@ -153,13 +153,13 @@ class ReachMonitor:
 
     async def _find_fault(self) -> _Survey | None:
         """Return the evidence if this node is at fault. Each step costs more than the last."""
-        witnesses = witnesses_of(self._metadata.state, self._me)
-        if len(witnesses) < 2 or not (self._troubled or self._detector.strikes):
+        probers = probers_of(self._metadata.state, self._me)
+        if len(probers) < 2 or not (self._troubled or self._detector.strikes):
             return None
         if not self._detector.strikes and not (await self._survey(self._troubled)).broken:
             return None
-        survey = await self._survey(witnesses)
-        peers = self._count(witnesses, survey)
+        survey = await self._survey(probers)
+        peers = self._count(probers, survey)
         if 2 * len(survey.broken) <= peers:
             return None
         running = list(survey.answers)
@@ -170,25 +170,25 @@ class ReachMonitor:
     async def _maybe_return(self, candidate: Candidate | None) -> None:
         # A withdrawn node still votes, so it may have won an election.
         await hand_over_controller(candidate)
-        witnesses = witnesses_of(self._metadata.state, self._me)
-        survey = await self._survey(witnesses)
+        probers = probers_of(self._metadata.state, self._me)
+        survey = await self._survey(probers)
         working = [n for n in survey.reached if n not in survey.broken and self._has_link_from(n)]
-        passed = 2 * len(working) >= self._count(witnesses, survey)
+        passed = 2 * len(working) >= self._count(probers, survey)
         if self._detector.on_probation_check(self._loop.time(), passed=passed) or survey.is_needed:
             why = "a shard has no other copy" if survey.is_needed else "its peers reach it"
             log.warning("this node takes part again: %s", why)
             self._detector.come_back(self._loop.time())
             self._member.set_unreachable(is_unreachable=False)
 
-    def _count(self, witnesses: Sequence[NodeId], survey: _Survey) -> int:
+    def _count(self, probers: Sequence[NodeId], survey: _Survey) -> int:
         """Count the peers, except those that are fenced and give no sign of life."""
-        return sum(self._metadata.state.is_live(n) or n in survey.answers for n in witnesses)
+        return sum(self._metadata.state.is_live(n) or n in survey.answers for n in probers)
 
     # --- evidence --------------------------------------------------------------------------
 
     async def _survey(self, peers: Sequence[NodeId]) -> _Survey:
         async with asyncio.TaskGroup() as group:
-            probing = group.create_task(self._witness.reached(peers), name="reach-probes")
+            probing = group.create_task(self._prober.reached(peers), name="reach-probes")
             answers = await self._ask(peers, [self._me])
         reached = probing.result()
         broken = [
@@ -196,18 +196,18 @@ class ReachMonitor:
         ]
         return _Survey(answers, reached, broken)
 
-    async def _ask(self, witnesses: Sequence[NodeId], targets: Sequence[NodeId]) -> _Answers:
-        """Ask the witnesses which targets they reach; return the answers that arrive."""
+    async def _ask(self, probers: Sequence[NodeId], targets: Sequence[NodeId]) -> _Answers:
+        """Ask the probers which targets they reach; return the answers that arrive."""
         known = (self._metadata.controller_id, *sorted(self._metadata.state.nodes))
         relays = [node for node in known if self._is_linked(node) and node not in self._troubled]
 
-        async def ask(witness: NodeId) -> peer_pb2.ReachResponse:
-            request = peer_pb2.ReachRequest(node_id=self._me, witness_id=witness, targets=targets)
-            to = witness if self._links.is_open(witness) or not relays else relays[0]
+        async def ask(prober: NodeId) -> peer_pb2.ReachResponse:
+            request = peer_pb2.ReachRequest(node_id=self._me, witness_id=prober, targets=targets)
+            to = prober if self._links.is_open(prober) or not relays else relays[0]
             answer = await self._links.ask_afresh(to, MessageType.REACH, encode(request), ANSWER_MS)
             return decode(peer_pb2.ReachResponse, answer)
 
-        answers, errors = split_errors(await ask_nodes(witnesses, ask))
-        for witness, error in errors.items():
-            log.debug("node %d does not report which nodes it reaches: %s", witness, error)
+        answers, errors = split_errors(await ask_nodes(probers, ask))
+        for prober, error in errors.items():
+            log.debug("node %d does not report which nodes it reaches: %s", prober, error)
         return answers

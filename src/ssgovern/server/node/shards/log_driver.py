@@ -216,7 +216,7 @@ class LogDriver:
     # --- queueing --------------------------------------------------------------------------
 
     @twin()
-    def check_room(self, entries: int, size_bytes: int) -> None:
+    def check_capacity(self, entries: int, size_bytes: int) -> None:
         """Raise unless this many entries and bytes may be proposed now."""
         if self._closing:
             raise ShuttingDownError("this node is stopping")

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Iterator, Sequence
 
 from ssgovern import limits
-from ssgovern.core.registry.snapshot import Captured, capture, encode_chunks
+from ssgovern.core.registry.snapshot import CapturedShard, capture, encode_chunks
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.codec import (
     SnapshotAssembler,
@@ -72,7 +72,7 @@ class SnapshotSender:
 
 
 def _pieces(
-    primary: ReplicatedPrimary, effect: SendSnapshot, captured: Captured, transfer: int
+    primary: ReplicatedPrimary, effect: SendSnapshot, captured: CapturedShard, transfer: int
 ) -> Iterator[bytes]:
     """Yield a shard's pieces, stopping early if the target is no longer a replica.
 

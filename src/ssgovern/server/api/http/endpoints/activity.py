@@ -77,7 +77,7 @@ async def events(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     if (query.group or query.service) and not query.namespace:
         raise InvalidArgumentError("a group or a service requires a namespace", field="namespace")
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
-        context.event_streams.check_room(request.caller)
+        context.event_streams.check_capacity(request.caller)
         return Stream(_followed(context, request, query))
     registry = await context.backend.cluster_client.registry(query.namespace, request.reach)
     page = await registry.events(

@@ -348,7 +348,7 @@ async def follow(
             reach = Reach(topic_of(capability, key) for key in reach.patterns)
     pattern = Pattern(*plain)
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
-        context.prefix_watches.check_room(request.caller)
+        context.prefix_watches.check_capacity(request.caller)
         last = request.headers.get("last-event-id", "") or query.after
         return Stream(
             _events(

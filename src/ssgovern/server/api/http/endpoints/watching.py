@@ -225,7 +225,7 @@ def _stream(context: ApiContext, request: ApiRequest, query: parameters.Instance
     known = _resume_from(request, query)
     waker = Waker(context, request)
     # Check the limit now: once the stream has begun, its HTTP status cannot be changed.
-    context.watches.check_room(request.caller)
+    context.watches.check_capacity(request.caller)
     return Stream(_events(context, request, key, known, waker))
 
 

@@ -9,7 +9,7 @@ from support.node_cores import Answer, Rig, Wire
 from ssgovern import limits
 from ssgovern.model import ServiceKey
 from ssgovern.server.node.config.values import parse_keeping
-from ssgovern.server.service.lost import LostInstances
+from ssgovern.server.service.orphaned_instances import OrphanedInstances
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 
@@ -32,7 +32,7 @@ def end(rig: Rig, name: str) -> None:
 
 def test_the_lost_are_removed_after_their_time(rig: Rig) -> None:
     """Only lost instances of services with a retention rule are removed when it expires."""
-    lost = LostInstances(rig.registry, parse_keeping("prod/orders=2h"), rig.wall_ms)
+    lost = OrphanedInstances(rig.registry, parse_keeping("prod/orders=2h"), rig.wall_ms)
     for name, key in (("a", ORDERS), ("b", ORDERS), ("c", BILLING)):
         register(rig, name, key)
     end(rig, "a")
@@ -50,7 +50,7 @@ def test_the_lost_are_removed_after_their_time(rig: Rig) -> None:
 
 def test_one_that_comes_back_stays(rig: Rig) -> None:
     """An instance that registers again before its removal commits is kept."""
-    lost = LostInstances(rig.registry, parse_keeping("*=1s"), rig.wall_ms)
+    lost = OrphanedInstances(rig.registry, parse_keeping("*=1s"), rig.wall_ms)
     register(rig, "a")
     end(rig, "a")
     session, _, _ = rig.hello("again", Wire("again"))
@@ -64,7 +64,7 @@ def test_one_that_comes_back_stays(rig: Rig) -> None:
 
 def test_a_service_is_scanned_only_while_it_has_lost_instances(rig: Rig) -> None:
     """A service leaves the index when its lost instance returns, and re-enters with the next."""
-    lost = LostInstances(rig.registry, parse_keeping("*=1s"), rig.wall_ms)
+    lost = OrphanedInstances(rig.registry, parse_keeping("*=1s"), rig.wall_ms)
     register(rig, "a")
     register(rig, "b")
     end(rig, "a")
@@ -80,7 +80,7 @@ def test_a_service_is_scanned_only_while_it_has_lost_instances(rig: Rig) -> None
 def test_a_long_scan_continues_in_later_calls(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each call checks a few instances, and one that returns before its turn is kept."""
     monkeypatch.setattr(limits, "LOST_CHECKS_MAX", 2)
-    lost = LostInstances(rig.registry, parse_keeping("*=1s"), rig.wall_ms)
+    lost = OrphanedInstances(rig.registry, parse_keeping("*=1s"), rig.wall_ms)
     for name in "abcde":
         register(rig, name)
         end(rig, name)

@@ -9,8 +9,8 @@ from functools import partial
 import pytest
 
 import ssgovern
+from ssgovern.server.node.bootstrap import NodeBootstrap
 from ssgovern.server.node.config.load import load_config
-from ssgovern.server.node.enrolment import Enrolment
 from ssgovern.server.node.node import Node
 from ssgovern_sim.cluster.few_shards import few_shards
 from ssgovern_sim.world.runtime import SimRuntime
@@ -47,7 +47,7 @@ class Pods:
             self.nodes[name] = Node(config, runtime)
             return self.nodes[name]
 
-        await Enrolment(load_config(None, {}, flags), runtime).run(new_node)
+        await NodeBootstrap(load_config(None, {}, flags), runtime).run(new_node)
 
     def run(self, seconds: float) -> None:
         self.world.run(self.world.now + seconds)

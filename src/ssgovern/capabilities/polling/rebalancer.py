@@ -35,7 +35,7 @@ _ROUND_S = 5.0
 _BATCH_S = 0.1
 
 
-class Moves:
+class Rebalancer:
     """Chooses which programs leave this node, and reports those that arrive from others."""
 
     def __init__(

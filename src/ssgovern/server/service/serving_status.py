@@ -14,7 +14,7 @@ from ssgovern import limits
 from ssgovern.errors import UnavailableError
 
 
-class Fitness:
+class ServingStatus:
     """The one state that all ports obey. A node without peers is always fit."""
 
     def __init__(self, now_s: Callable[[], float]) -> None:
@@ -35,7 +35,7 @@ class Fitness:
         if not self.reason:
             self.since_s = self.now_s()
         self.reason, self.is_alone = reason, self.is_alone and bool(reason)
-        if self.sends_away:
+        if self.evicts_clients:
             for listener in list(self.listeners):
                 listener()
 
@@ -45,7 +45,7 @@ class Fitness:
         return self.now_s() - self.since_s if self.reason else 0.0
 
     @property
-    def sends_away(self) -> bool:
+    def evicts_clients(self) -> bool:
         """Whether the fault has lasted long enough to be worth the clients' reconnections."""
         return self.unfit_s * 1000.0 >= limits.UNFIT_PATIENCE_MS
 
@@ -65,36 +65,36 @@ class Fitness:
 
 
 @dataclass(slots=True)
-class _Dismissal:
+class _Eviction:
     sent_s: float
     retries_until_s: float = 0.0
     returned_s: float | None = None
 
 
-class Dismissals:
+class ClientEvictions:
     """Remembers when one port has sent each of its clients away."""
 
-    def __init__(self, fitness: Fitness, *, with_retries: bool = False) -> None:
+    def __init__(self, serving_status: ServingStatus, *, with_retries: bool = False) -> None:
         """With `with_retries`, a client's prompt retries are not its return, and are due too."""
-        self._retries_s = limits.DISMISSAL_RETRY_MS / 1000.0 if with_retries else 0.0
-        self.fitness = fitness
-        self._sent: dict[int, _Dismissal] = {}
+        self._retries_s = limits.EVICTION_RETRY_MS / 1000.0 if with_retries else 0.0
+        self.serving_status = serving_status
+        self._sent: dict[int, _Eviction] = {}
         """By the hash of a client, whose name may be long; oldest first."""
 
     def is_due(self, client: Hashable, connected_s: float = math.inf) -> bool:
         """Return whether to send a client away now, and remember it if so.
 
         Several programs on one host may look like one `client`. A connection that is older than
-        that client's dismissal is not its return, so it is due too, and the caller must close it.
+        that client's eviction is not its return, so it is due too, and the caller must close it.
         """
-        fitness, key = self.fitness, hash(client)
-        if not fitness.sends_away:
+        serving_status, key = self.serving_status, hash(client)
+        if not serving_status.evicts_clients:
             return False
-        now_s, last = fitness.now_s(), self._sent.get(key)
-        if last is None or last.sent_s < fitness.since_s or self._has_stayed(last, now_s):
+        now_s, last = serving_status.now_s(), self._sent.get(key)
+        if last is None or last.sent_s < serving_status.since_s or self._has_stayed(last, now_s):
             self._sent.pop(key, None)
-            last = self._sent[key] = _Dismissal(now_s)
-            if len(self._sent) > limits.DISMISSALS_KEPT:
+            last = self._sent[key] = _Eviction(now_s)
+            if len(self._sent) > limits.EVICTIONS_KEPT:
                 del self._sent[next(iter(self._sent))]
         elif connected_s >= last.sent_s:
             if now_s >= last.retries_until_s and last.returned_s is None:
@@ -103,8 +103,8 @@ class Dismissals:
         last.retries_until_s = now_s + self._retries_s
         return True
 
-    def _has_stayed(self, last: _Dismissal, now_s: float) -> bool:
+    def _has_stayed(self, last: _Eviction, now_s: float) -> bool:
         # The pause begins with the return, so that a client never loses two renewals in a row.
-        lasted_ms = (last.sent_s - self.fitness.since_s) * 1000.0
-        pause_ms = min(max(lasted_ms, limits.DISMISSAL_PAUSE_MS_MIN), limits.DISMISSAL_PAUSE_MS_MAX)
+        lasted_ms = (last.sent_s - self.serving_status.since_s) * 1000.0
+        pause_ms = min(max(lasted_ms, limits.EVICTION_PAUSE_MS_MIN), limits.EVICTION_PAUSE_MS_MAX)
         return last.returned_s is not None and (now_s - last.returned_s) * 1000.0 >= pause_ms

@@ -1,10 +1,10 @@
 """The subscribers that a wait must count although this node does not serve them now (ADR 107).
 
-Pure. A subscriber whose topics the node knows is an *absentee*, and holds up only the waits for
+Pure. A subscriber whose topics the node knows is *offline*, and holds up only the waits for
 those topics. If the node cannot know who is missing, it has a *doubt*, which holds up all waits.
 
 Invariants: every absence and every doubt ends a stated time after its cause, so a dead program
-never blocks waits for good. An absentee that does not fit in memory becomes a doubt.
+never blocks waits for good. An offline subscriber that does not fit in memory becomes a doubt.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ class TopicMatcher(Protocol):
         """Whether a topic is one of them."""
 
 
-class _Absence(NamedTuple):
+class _OfflinePeriod(NamedTuple):
     cause: Cause
     until_s: float
 
 
-class Absentee(NamedTuple):
+class OfflineSubscriber(NamedTuple):
     """A subscriber that may lack a change of one topic."""
 
     who: SubscriberIdentity
@@ -48,13 +48,13 @@ class Absentee(NamedTuple):
 class _Record:
     who: SubscriberIdentity
     applied: Mapping[ServiceKey, LogPosition] = field(default_factory=dict)
-    targets: dict[ServiceKey | TopicMatcher, _Absence] = field(default_factory=dict)
+    targets: dict[ServiceKey | TopicMatcher, _OfflinePeriod] = field(default_factory=dict)
     until_s: float = 0.0
     """When its last absence ends."""
 
 
-class Absences:
-    """The absentees and doubts of one node."""
+class OfflineSubscribers:
+    """The offline subscribers and doubts of one node."""
 
     def __init__(self, has_session: Callable[[SessionId], bool]) -> None:
         self.is_overloaded: Callable[[], bool] = lambda: False
@@ -87,7 +87,7 @@ class Absences:
         causes = [cause for cause, until_s in self._doubts.items() if now_s < until_s]
         return [*causes, "overloaded"] if self.is_overloaded() else causes
 
-    # --- absentees -------------------------------------------------------------------------
+    # --- offline subscribers ---------------------------------------------------------------
 
     def on_closed(
         self,
@@ -112,7 +112,10 @@ class Absences:
         now_s: float,
     ) -> None:
         """Count a subscriber that wants some topics and does not get them from this node."""
-        records, absence = self._records, _Absence(cause, now_s + _time_to_return_ms(cause) / 1000)
+        records, absence = (
+            self._records,
+            _OfflinePeriod(cause, now_s + _time_to_return_ms(cause) / 1000),
+        )
         record = records.pop(who.session_id, None)
         for oldest in list(islice(records, 64)):
             if records[oldest].until_s > now_s and len(records) < limits.CONNECTIONS_MAX:
@@ -139,27 +142,29 @@ class Absences:
         if record is not None and (target is None or not record.targets):
             del self._records[session_id]
 
-    def lacking(self, key: ServiceKey, position: LogPosition, now_s: float) -> list[Absentee]:
-        """Return the absentees that count now, and have not confirmed a position of a topic."""
-        absentees = []
+    def lacking(
+        self, key: ServiceKey, position: LogPosition, now_s: float
+    ) -> list[OfflineSubscriber]:
+        """Return the subscribers that count now, and have not confirmed a position of a topic."""
+        offline = []
         for record in self._records.values():
             if (confirmed := record.applied.get(key, ORIGIN)) >= position:
                 continue
             for target, absence in record.targets.items():
                 if target == key if isinstance(target, ServiceKey) else target.matches(key):
-                    absentee = Absentee(record.who, confirmed, *absence)
-                    if self.counts(absentee, now_s):
-                        absentees.append(absentee)
+                    offline_subscriber = OfflineSubscriber(record.who, confirmed, *absence)
+                    if self.counts(offline_subscriber, now_s):
+                        offline.append(offline_subscriber)
                         break
-        return absentees
+        return offline
 
-    def counts(self, absentee: Absentee, now_s: float) -> bool:
+    def counts(self, offline_subscriber: OfflineSubscriber, now_s: float) -> bool:
         """Whether a subscriber may still be running, as far as waits are concerned."""
-        session_id = absentee.who.session_id
-        if now_s >= absentee.until_s or session_id not in self._records:
+        session_id = offline_subscriber.who.session_id
+        if now_s >= offline_subscriber.until_s or session_id not in self._records:
             return False
         # A killed program closes its connection too, and must not delay a drain for long.
-        return absentee.cause != "disconnected" or self._has_session(session_id)
+        return offline_subscriber.cause != "disconnected" or self._has_session(session_id)
 
 
 def _time_to_return_ms(cause: Cause) -> int:

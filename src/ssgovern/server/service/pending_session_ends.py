@@ -19,7 +19,7 @@ from ssgovern.model import Outcome, SessionId, ShardId
 from ssgovern.wire.pb import log_pb2
 
 
-class PendingEnds:
+class PendingSessionEnds:
     """The ends of sessions that have yet to be written to each shard's log.
 
     If the log rejects an end that was proposed, that end is queued again.
@@ -30,7 +30,7 @@ class PendingEnds:
         """The non-empty queues. Public so that writes can check them cheaply; do not modify."""
 
     def __repr__(self) -> str:
-        return f"<PendingEnds {len(self)} in {len(self.by_shard)} shards>"
+        return f"<PendingSessionEnds {len(self)} in {len(self.by_shard)} shards>"
 
     def __len__(self) -> int:
         return sum(map(len, self.by_shard.values()))

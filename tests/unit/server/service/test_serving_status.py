@@ -7,46 +7,46 @@ import pytest
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.server.health.checklist import _refused_clients
 from ssgovern.server.service.audit import Audit
-from ssgovern.server.service.fitness import Dismissals, Fitness
+from ssgovern.server.service.serving_status import ClientEvictions, ServingStatus
 from ssgovern.wire.pb.health_pb2 import NodeFacts
 
 
 def test_a_client_that_returns_is_sent_away_at_growing_intervals() -> None:
     """Its neighbour's older connection is no return, and a new fault starts the count again."""
     now_s = 0
-    fitness = Fitness(lambda: now_s)
-    dismissals, sent_s = Dismissals(fitness), []
+    serving_status = ServingStatus(lambda: now_s)
+    evictions, sent_s = ClientEvictions(serving_status), []
     for now_s in range(2_000):
-        fitness.on_checked("" if now_s == 1_900 else "is slow")
-        if dismissals.is_due("host"):
+        serving_status.on_checked("" if now_s == 1_900 else "is slow")
+        if evictions.is_due("host"):
             sent_s.append(now_s)
     assert sent_s == [2, 13, 27, 55, 111, 223, 447, 895, 1_496, 1_903, 1_914, 1_928, 1_956]
-    assert dismissals.is_due("host", connected_s=1_950)
-    assert not dismissals.is_due("host", connected_s=1_957)
+    assert evictions.is_due("host", connected_s=1_950)
+    assert not evictions.is_due("host", connected_s=1_957)
 
 
 def test_neighbours_that_poll_together_both_have_their_retry_failed() -> None:
     """Regression: of two Eureka clients on one host, one stayed at the unfit node for a minute."""
     now_s = 0
-    fitness = Fitness(lambda: now_s)
-    fitness.on_checked("is slow")
-    dismissals, now_s = Dismissals(fitness, with_retries=True), 5
-    assert [dismissals.is_due("host", since_s) for since_s in (0, 0, 5, 5)] == [True] * 4
+    serving_status = ServingStatus(lambda: now_s)
+    serving_status.on_checked("is slow")
+    evictions, now_s = ClientEvictions(serving_status, with_retries=True), 5
+    assert [evictions.is_due("host", since_s) for since_s in (0, 0, 5, 5)] == [True] * 4
     now_s = 7
-    assert dismissals.is_due("host", 7)
+    assert evictions.is_due("host", 7)
     now_s = 8
-    assert not dismissals.is_due("host", 8)
+    assert not evictions.is_due("host", 8)
 
 
 @pytest.mark.parametrize("interval_s", [5, 10, 30])
 def test_a_client_with_one_address_never_loses_two_renewals_in_a_row(interval_s: int) -> None:
     """Its lease lasts for three intervals."""
     now_s = 0
-    fitness = Fitness(lambda: now_s)
-    fitness.on_checked("has a full disk")
-    dismissals, outcomes = Dismissals(fitness, with_retries=True), ""
+    serving_status = ServingStatus(lambda: now_s)
+    serving_status.on_checked("has a full disk")
+    evictions, outcomes = ClientEvictions(serving_status, with_retries=True), ""
     for now_s in range(2, 2_000, interval_s):  # noqa: B007 (the clock reads it)
-        outcomes += "x" if dismissals.is_due("host") else "."
+        outcomes += "x" if evictions.is_due("host") else "."
     assert outcomes.count("x") > 3
     assert "xx" not in outcomes
 

@@ -17,7 +17,7 @@ _HOLD_S = 10.0
 _FREE_BYTES_MIN = 1 << 20
 
 
-class Handicaps:
+class DegradedConditions:
     """Watches one node's disk and certificate."""
 
     def __init__(
@@ -36,7 +36,7 @@ class Handicaps:
         self._full_s = self._dialled_s = -math.inf
 
     async def check(self) -> str:
-        """Return the handicap, as in "this node ..."; empty if there is none."""
+        """Return the degraded condition, as in "this node ..."; empty if there is none."""
         now_s, log = asyncio.get_running_loop().time(), self._log
         # A node without roles may write nothing, so only its free space shows the fault's end.
         if log.refusals > self._refusals or (self._is_full and log.free_bytes < _FREE_BYTES_MIN):

@@ -39,7 +39,7 @@ class RetentionRule(NamedTuple):
     ms: int
 
 
-class LostInstances:
+class OrphanedInstances:
     """Finds persistent instances that have had no owner for longer than their retention time.
 
     If several retention rules match a service, the first one applies.

@@ -69,7 +69,7 @@ def _unused_id(config: ServerConfig, cluster: ClusterStatus) -> int:
     return max(cluster.node_id_next, founders + 1) + pods_before
 
 
-class Enrolment:
+class NodeBootstrap:
     """Runs a node under an id that its cluster accepts. A configured id is used as it is."""
 
     def __init__(

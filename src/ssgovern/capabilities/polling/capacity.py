@@ -52,7 +52,7 @@ class _Arrival(NamedTuple):
             self.is_admitted.set_result(False)
 
 
-class Room:
+class Capacity:
     """Counts the programs of one node by caller."""
 
     def __init__(

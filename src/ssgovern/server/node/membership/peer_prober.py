@@ -1,6 +1,6 @@
 """Probes the paths from this node to its peers, and reports the results to a peer that asks.
 
-A witness judges nothing. Invariant: however many peers ask, each path has at most one probe in
+A prober judges nothing. Invariant: however many peers ask, each path has at most one probe in
 progress, and one probe a second.
 """
 
@@ -28,7 +28,7 @@ from ssgovern.wire.pb import peer_pb2
 log = logging.getLogger("ssgovern.links")
 
 ANSWER_MS: Final = 3_000
-"""How long a node waits for a witness, which may have to dial and probe first."""
+"""How long a node waits for a prober, which may have to dial and probe first."""
 _FRESH_S: Final = 1.0
 
 
@@ -41,7 +41,7 @@ class _Probe:
     passed: bool = False
 
 
-class Witness:
+class PeerProber:
     """Finds out which peers this node can exchange large messages with."""
 
     def __init__(self, me: NodeId, metadata: Metadata, links: PeerLinks) -> None:
@@ -52,14 +52,14 @@ class Witness:
         self._loop = asyncio.get_running_loop()
 
     async def answer(self, source: NodeId, body: bytes) -> bytes:
-        """Answer a `ReachRequest`, or forward it to a witness that its sender cannot dial."""
+        """Answer a `ReachRequest`, or forward it to a prober that its sender cannot dial."""
         request = decode(peer_pb2.ReachRequest, body)
         if request.witness_id != self._me:
             if request.node_id != source:
                 raise InvalidArgumentError("a request is forwarded only once", field="node_id")
             deadline = self._loop.time() + ANSWER_MS / 1000.0
-            witness = NodeId(request.witness_id)
-            return await self._links.request(witness, MessageType.REACH, body, deadline)
+            prober = NodeId(request.witness_id)
+            return await self._links.request(prober, MessageType.REACH, body, deadline)
         reached = await self.reached(map(NodeId, request.targets))
         is_needed = has_only_copy(self._metadata.state, NodeId(request.node_id))
         return encode(

@@ -53,7 +53,7 @@ class NoLinks:
         return False
 
 
-class SoleMembership:
+class StandaloneMembership:
     """Implements `node.node.Membership` for a node without peers."""
 
     links = NoLinks()
