@@ -21,12 +21,12 @@ from ssgovern.model import Instance, NodeId, ServiceKey, instance_id, session_id
 from ssgovern.sdk.client.connecting import addresses
 from ssgovern.sdk.client.connecting.heartbeats import (
     QUIET_BEATS_PER_REQUEST,
-    Beat,
+    HeartbeatKind,
     HeartbeatSchedule,
 )
+from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
 from ssgovern.sdk.client.connecting.shard_map import ClientMap
-from ssgovern.sdk.client.connecting.spread import Spread
-from ssgovern.sdk.client.registering.holdings import registration
+from ssgovern.sdk.client.registering.owned_instances import registration
 from ssgovern.transport.keepalive import start_keepalive
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import (
@@ -110,10 +110,10 @@ class IdleLink(asyncio.Protocol):
         if self._beats is None or self.error:
             return
         beat = self._beats.next_beat(now_s, only_follows=self._only_follows)
-        if beat is Beat.REQUEST:
+        if beat is HeartbeatKind.REQUEST:
             self._sent_s = now_s
             self.transport.write(self._report() + _HEARTBEATS[self._only_follows])
-        elif self._applied or beat is Beat.ONE_WAY:
+        elif self._applied or beat is HeartbeatKind.ONE_WAY:
             self.transport.write(self._report() or HEARTBEAT_PUSH)
 
     def data_received(self, data: bytes) -> None:
@@ -175,7 +175,7 @@ class Idler:
 
     async def subscribe(self) -> None:
         """Subscribe on the nodes at which an SDK client ends up."""
-        spread = Spread(session_id_of(self._secret), self._map, lambda: [shard_of(*self._own)])
+        spread = NodeRanking(session_id_of(self._secret), self._map, lambda: [shard_of(*self._own)])
         for node, link in self.links.items():
             spread.on_hello(node, relays=link.relays)
         home, shards = spread.home(0.0), [shard_of(*key) for key in self._followed]

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.exchange import AnyRegistry
+from ssgovern.sdk.hooks.header_trust import HeaderTrustPolicy
 from ssgovern.sdk.hooks.libraries import require
 
 require("grpc", needed_by="ssgovern.grpc")
@@ -91,7 +91,7 @@ def interceptor(
     that rules can match. `edge` is as in `asgi.govern`.
     """
     governor = _identified(registry, service, group, labels)
-    return AioServerInterceptor(governor, service, group, ClaimPolicy(edge))
+    return AioServerInterceptor(governor, service, group, HeaderTrustPolicy(edge))
 
 
 def blocking_interceptor(
@@ -104,7 +104,7 @@ def blocking_interceptor(
 ) -> grpc.ServerInterceptor:
     """Like `interceptor`, but for a blocking server."""
     governor = _identified(registry, service, group, labels)
-    return BlockingServerInterceptor(governor, service, group, ClaimPolicy(edge))
+    return BlockingServerInterceptor(governor, service, group, HeaderTrustPolicy(edge))
 
 
 def _identified(

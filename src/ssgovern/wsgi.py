@@ -12,15 +12,15 @@ from typing import Any, Unpack, cast
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from ssgovern import blocking
-from ssgovern.sdk.client.connecting.introduction import service_of_run
+from ssgovern.sdk.client.connecting.client_metadata import service_of_run
+from ssgovern.sdk.client.registering.auto_registration import DRAIN_S
 from ssgovern.sdk.client.registering.listening import place_of
-from ssgovern.sdk.client.registering.presence import DRAIN_S
 from ssgovern.sdk.client.registry import connect
 from ssgovern.sdk.hooks.app_proxy import AppProxy
 from ssgovern.sdk.hooks.server_process import ServerProcess
 from ssgovern.sdk.hooks.serving import Options, ServedService
+from ssgovern.sdk.hooks.wsgi_auto_registration import WsgiAutoRegistration
 from ssgovern.sdk.hooks.wsgi_middleware import serve
-from ssgovern.sdk.hooks.wsgi_presence import WsgiPresence
 from ssgovern.sdk.telemetry.reporter import flush_reports
 
 __all__ = ["GovernedWsgi", "govern"]
@@ -55,14 +55,16 @@ def govern[A: WSGIApplication](
     # The gateway gives the bodies of requests to such an instance their length.
     served.place["metadata"] = {"wsgi": "true", **(served.place.get("metadata") or {})}
     served.warn_of_django_hosts(_logger)
-    presence = None
+    auto_registration = None
     if not served.is_offline:
         _warn_of_uwsgi()
         if port is not None:
             # Each worker registers over a separate connection, which `make` creates after the fork.
             make = (lambda: connect(**served.connecting)) if registry is None else registry._make
             place = place_of(port, listen)
-            presence = WsgiPresence(served, make, port, place, drain_timeout, grace, flush_reports)
+            auto_registration = WsgiAutoRegistration(
+                served, make, port, place, drain_timeout, grace, flush_reports
+            )
         elif service_of_run() == service and not ServerProcess().may_fork:
             served.governor.prepare_guard(served.name, group=served.group)
 
@@ -74,8 +76,8 @@ def govern[A: WSGIApplication](
         def serve_one(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
             if is_django and "HTTP_TRANSFER_ENCODING" in environ:
                 _maybe_warn_of_lost_body(environ, service)
-            if presence is not None and not presence.is_settled:
-                presence.on_request()
+            if auto_registration is not None and not auto_registration.is_settled:
+                auto_registration.on_request()
             return serve(
                 served.governor.load_guard_blocking(served.name, group=served.group),
                 inner,

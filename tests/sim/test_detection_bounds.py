@@ -125,7 +125,7 @@ class Rig:
         return {
             caller: number
             for caller, (number, node) in itertools.product(self.callers, self.nodes.items())
-            if caller.link(number).feeder.is_wanted
+            if caller.link(number).watch_stream.is_wanted
             and (session := node.registry.sessions.find(caller.session_id))
             and session.quiet_ms == 20_000
         }

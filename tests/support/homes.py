@@ -9,7 +9,7 @@ from itertools import count
 import ssgovern
 from ssgovern.model import Instance, ServiceKey, shard_of
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
-from ssgovern.sdk.calls.subscriptions.pairing import RulePairing
+from ssgovern.sdk.calls.subscriptions.rule_synchronizer import RuleSynchronizer
 from ssgovern.sdk.client.following.subscription import Subscription
 from ssgovern.sdk.client.values import Change
 from support.pollers import PolledCluster
@@ -42,27 +42,27 @@ class Callee:
         self.subscription: Subscription = registry.subscribe(service)
         self.feed = RuleFeed(registry, key_of(service), self._on_rules)
         self._watches = registry._watches
-        self._pairing: RulePairing | None = None
+        self._synchronizer: RuleSynchronizer | None = None
 
     async def open(self) -> None:
         await self.subscription.open()
         watch = self._watches.open(self.subscription.key, self)
         view = watch.views[self.subscription.key]
-        self._pairing = RulePairing(self._watches, view, self.feed, self._on_list)
+        self._synchronizer = RuleSynchronizer(self._watches, view, self.feed, self._on_list)
         await self.feed.start(30.0)
-        self._pairing.step()
-        await self._pairing.has_passed.wait()
+        self._synchronizer.step()
+        await self._synchronizer.has_passed.wait()
 
     def on_change(self, change: Change) -> None:
-        if self._pairing is not None:
-            self._pairing.step()
+        if self._synchronizer is not None:
+            self._synchronizer.step()
 
     def on_ended(self) -> None:
         """Do nothing."""
 
     def _on_rules(self, _rules: object) -> None:
-        if self._pairing is not None:
-            self._pairing.pass_list()
+        if self._synchronizer is not None:
+            self._synchronizer.pass_list()
 
     def _on_list(self, instances: tuple[Instance, ...]) -> None:
         self.ids = [instance.id for instance in instances if instance.available]

@@ -188,7 +188,9 @@ class Director:
             subscription._watch for subscription, _ in self.stage.lives[client.name].subscriptions
         ]
         feeds = [feed for watch in watches if watch is not None for feed in watch.serving.values()]
-        return any(feed.is_current and feed.feeder.node_id == self.number(node) for feed in feeds)
+        return any(
+            feed.is_current and feed.watch_stream.node_id == self.number(node) for feed in feeds
+        )
 
     def is_current(self, client: Process) -> bool:
         """Whether all lists of a client are current."""

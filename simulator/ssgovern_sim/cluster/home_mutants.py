@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 from ssgovern.model import LogPosition, ServiceKey
-from ssgovern.sdk.client.connecting.spread import Spread
-from ssgovern.sdk.client.following.feeds import Feeder
+from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
+from ssgovern.sdk.client.following.feeds import WatchStream
 from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.operating import delivery
@@ -92,10 +92,12 @@ def stays_on_a_dropped_shard(taps: Taps) -> None:
     """A client does not ask its home to relay a shard that has left that node."""
 
     def make(move_home: Method) -> object:
-        def lazy(watches: Watches, watch: Watch[Any], feeder: Feeder, is_relayed: bool) -> None:
+        def lazy(
+            watches: Watches, watch: Watch[Any], watch_stream: WatchStream, is_relayed: bool
+        ) -> None:
             feed = watch.latest_feed(watch.shards[0])
-            if feed is None or feed.feeder is not feeder:
-                move_home(watches, watch, feeder, is_relayed)
+            if feed is None or feed.watch_stream is not watch_stream:
+                move_home(watches, watch, watch_stream, is_relayed)
 
         return lazy
 
@@ -125,7 +127,7 @@ def lists_beyond_rights(taps: Taps) -> None:
 
 def crowd_stays(taps: Taps) -> None:
     """All clients of a large service keep its primary as their home."""
-    _ignore(taps, Spread, "service_at", result="")
+    _ignore(taps, NodeRanking, "service_at", result="")
 
 
 def trusts_the_homes_path(taps: Taps) -> None:

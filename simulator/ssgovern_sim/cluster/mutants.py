@@ -38,10 +38,10 @@ from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, ShardId
-from ssgovern.sdk.client.connecting.heartbeats import Beat, HeartbeatSchedule
+from ssgovern.sdk.client.connecting.heartbeats import HeartbeatKind, HeartbeatSchedule
 from ssgovern.sdk.client.connecting.nodes import Nodes
 from ssgovern.sdk.client.connecting.shard_map import NOTHING, ClientMap, MapChange
-from ssgovern.sdk.client.following.acknowledged import Acknowledged
+from ssgovern.sdk.client.following.write_positions import WritePositions
 from ssgovern.sdk.client.registering.claims import ShardClaims
 from ssgovern.server.node.membership.member_driver import MemberDriver, _Target
 from ssgovern.server.node.shards.host import ShardHost
@@ -285,7 +285,7 @@ def lease_taken_for_a_session(taps: Taps) -> None:
 
 def client_forgets_its_changes(taps: Taps) -> None:
     """After registering, a client accepts an older instance list from a lagging replica."""
-    taps.replace(Acknowledged, "of", lambda _: lambda _self, _key: ORIGIN)
+    taps.replace(WritePositions, "of", lambda _: lambda _self, _key: ORIGIN)
 
 
 def client_never_claims(taps: Taps) -> None:
@@ -311,7 +311,9 @@ def client_never_asks(taps: Taps) -> None:
 
     def make(next_beat: Method) -> object:
         def one_way(self: HeartbeatSchedule, now_s: float, **state: float) -> object:
-            return next_beat(self, now_s, **state) if state["only_follows"] else Beat.ONE_WAY
+            return (
+                next_beat(self, now_s, **state) if state["only_follows"] else HeartbeatKind.ONE_WAY
+            )
 
         return one_way
 

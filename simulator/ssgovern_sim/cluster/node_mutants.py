@@ -17,7 +17,7 @@ from ssgovern.core.replication.proposals import NO_WAITER, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
-from ssgovern.sdk.client.registering.holdings import Holdings
+from ssgovern.sdk.client.registering.owned_instances import OwnedInstances
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.shards import snapshot_driver
 from ssgovern.server.service import validation
@@ -224,7 +224,7 @@ def slow_subscriber_skips(taps: Taps) -> None:
 
 def client_holds_for_ever(taps: Taps) -> None:
     """A client re-registers instances that the application has deregistered."""
-    taps.replace(Holdings, "drop", lambda _: lambda _self, _key, _instance_id: None)
+    taps.replace(OwnedInstances, "drop", lambda _: lambda _self, _key, _instance_id: None)
 
 
 NODE_MUTANTS: dict[str, ClusterMutant] = {

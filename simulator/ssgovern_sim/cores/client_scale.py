@@ -24,8 +24,8 @@ from ssgovern.core.controller.codec import encode_snapshot
 from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.sdk.client.connecting.addresses import Address
+from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
 from ssgovern.sdk.client.connecting.shard_map import ClientMap
-from ssgovern.sdk.client.connecting.spread import Spread
 from ssgovern.server.node.config.keys import SessionConfig
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern_sim.cores.controller_scale import TameCluster
@@ -134,7 +134,7 @@ def count_loads(clients: Iterable[ModelClient], shard_map: ClientMap) -> ClientL
     loads, accepted = ClientLoads(), Counter[ServiceKey]()
     for client in clients:
         own_shards = [shard_of(*client.own)]
-        spread = Spread(client.session_id, shard_map, own_shards.copy)
+        spread = NodeRanking(client.session_id, shard_map, own_shards.copy)
         primary = shard_map.primary_of(own_shards[0])
         loads.owners[primary] += 1
         spread.on_hello(primary, relays=True)
@@ -150,14 +150,14 @@ def count_loads(clients: Iterable[ModelClient], shard_map: ClientMap) -> ClientL
         else:
             _follow_at_holders(loads, spread, client.followed, primary)
     for node, topics in loads.copies.items():
-        relay = Spread(node.to_bytes(16), shard_map)
+        relay = NodeRanking(node.to_bytes(16), shard_map)
         relay.local = node
         _follow_at_holders(loads, relay, topics, node)
     return loads
 
 
 def _follow_at_holders(
-    loads: ClientLoads, spread: Spread, topics: Iterable[ServiceKey], connected: NodeId
+    loads: ClientLoads, spread: NodeRanking, topics: Iterable[ServiceKey], connected: NodeId
 ) -> None:
     shards = {key: shard_of(*key) for key in topics}
     assigned = spread.assign(shards.values(), (), 0.0)

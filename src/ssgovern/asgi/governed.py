@@ -22,13 +22,13 @@ from ssgovern.asgi.server_loop import LoopSearch
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.client.registering.auto_registration import DRAIN_S, AutoRegistration
 from ssgovern.sdk.client.registering.listening import (
     ListeningSocket,
     is_reached,
     listening_at,
     place_of,
 )
-from ssgovern.sdk.client.registering.presence import DRAIN_S, Presence
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.sdk.hooks.app_proxy import AppProxy
 from ssgovern.sdk.hooks.asgi_middleware import (
@@ -234,7 +234,7 @@ class _Instance:
             return is_reached(host, lifespan.address)
 
         served = self._served
-        presence = Presence(
+        auto_registration = AutoRegistration(
             connect(**served.connecting) if self._registry is None else self._registry,
             served.name,
             self._port,
@@ -245,7 +245,7 @@ class _Instance:
             **served.place,
         )
         lifespan = _Lifespan(
-            presence, served, self._listen, self._drain_s, self._grace_s, self._has_served
+            auto_registration, served, self._listen, self._drain_s, self._grace_s, self._has_served
         )
         return lifespan
 
@@ -265,7 +265,7 @@ class _Lifespan:
 
     def __init__(
         self,
-        presence: Presence,
+        auto_registration: AutoRegistration,
         served: ServedService,
         listen: int | str,
         drain_s: float,
@@ -273,7 +273,7 @@ class _Lifespan:
         has_served: threading.Event,
     ) -> None:
         self._has_served = has_served
-        self._presence = presence
+        self._auto_registration = auto_registration
         self._served = served
         self._listen = listen
         self._server = ServerProcess()
@@ -313,7 +313,7 @@ class _Lifespan:
             self.address = port.address
             # No earlier: granian restarts its loop after `lifespan`, which would undo this.
             self._stopping.hold()
-            async with self._presence:
+            async with self._auto_registration:
                 if await self._stay_registered(port) and will_end:
                     self._stopping.release()
                     # Keep the drained instance registered until `end` cancels this task.
@@ -321,22 +321,26 @@ class _Lifespan:
             await flush_reports_soon()
         except Exception:
             # A bug in the SDK must not crash the application.
-            _logger.exception("the registration task of %r failed", self._presence)
+            _logger.exception("the registration task of %r failed", self._auto_registration)
         finally:
             self._stopping.release()
 
     async def _stay_registered(self, port: ListeningSocket) -> bool:
         """Register until the server is asked to stop; return whether the instance was drained."""
-        presence, served = self._presence, self._served
+        auto_registration, served = self._auto_registration, self._served
         try:
             # Load the rules before registering, so that the first requests already obey them.
             await served.governor.load_guard(served.name, group=served.group)
-            presence.want(Status.UP)
+            auto_registration.want(Status.UP)
             await self._stop_requested.wait()
         except asyncio.CancelledError:
-            await self._server.on_exit(presence, port, has_served=self._has_served.is_set())
+            await self._server.on_exit(
+                auto_registration, port, has_served=self._has_served.is_set()
+            )
             raise
-        return await self._server.on_stop_request(presence, port, self._drain_s, self._grace_s)
+        return await self._server.on_stop_request(
+            auto_registration, port, self._drain_s, self._grace_s
+        )
 
     async def _listening(self) -> ListeningSocket:
         """Wait until the server listens and return its socket."""

@@ -12,7 +12,7 @@ import click
 
 from ssgovern.cli.output import visible
 from ssgovern.cli.target import Target
-from ssgovern.sdk.client.connecting.introduction import name_for
+from ssgovern.sdk.client.connecting.client_metadata import name_for
 from ssgovern.sdk.client.connecting.tls import FileDialler, Tls
 from ssgovern.sdk.client.registry import OnConnection, Registry, connect
 from ssgovern.sdk.client.values import ConnectionState

@@ -8,7 +8,7 @@ import sys
 from typing import Any
 
 from ssgovern.errors import UnavailableError
-from ssgovern.protocols.nacos.grpc.holdings import NacosHoldings
+from ssgovern.protocols.nacos.grpc.owned_instances import NacosOwnedInstances
 from ssgovern.protocols.nacos.grpc.session import NacosSession
 from ssgovern.protocols.nacos.grpc.subscriptions import NacosSubscriptions
 
@@ -29,7 +29,7 @@ def fail_once(owner: type, name: str) -> None:
 if __name__ == "__main__":
     NacosSubscriptions.maybe_subscribe = lambda *_: None
     fail_once(NacosSubscriptions, "subscribe")
-    fail_once(NacosHoldings, "replace")
+    fail_once(NacosOwnedInstances, "replace")
     # A launcher receives the whole command: `python -m MODULE ARGUMENTS`.
     del sys.argv[:3]
     runpy.run_module(sys.argv[0], run_name="__main__")

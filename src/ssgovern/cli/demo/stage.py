@@ -63,11 +63,11 @@ class Stage:
         self.children[title] = Child(title, arguments, log, module="uvicorn", environ=environ)
         self.urls[title] = f"http://{HOST}:{port}"
 
-    def scene(self, title: str, introduction: str = "") -> None:
+    def scene(self, title: str, client_metadata: str = "") -> None:
         """Print the next scene's title, and what a newcomer must know to follow it."""
         self._scenes += 1
         step(f"{self._scenes}. {title}")
-        for line in textwrap.wrap(introduction, _LINE_CHARS):
+        for line in textwrap.wrap(client_metadata, _LINE_CHARS):
             print_result(line)
 
     async def start(self, name: str, *arguments: str) -> Child:

@@ -25,7 +25,7 @@ from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.gateway.commands.options import proxy_options
 from ssgovern.gateway.commands.sidecar import ProgramProxy, ProxyChoice
 from ssgovern.sdk.client.connecting.credentials import token_of
-from ssgovern.sdk.client.registering.presence import DRAIN_S, Place, Presence
+from ssgovern.sdk.client.registering.auto_registration import DRAIN_S, AutoRegistration, Place
 from ssgovern.sdk.telemetry.programs.reporter import LogSources, ProgramReporter
 
 _EXIT_NOT_EXECUTABLE = 126
@@ -230,7 +230,7 @@ async def run(
         rejections.append(error)
         rejected.set()
 
-    presence = Presence(
+    auto_registration = AutoRegistration(
         registry,
         service,
         proxy_port or port,
@@ -252,7 +252,7 @@ async def run(
         async with (
             reporter,
             Program(command) as program,
-            presence,
+            auto_registration,
             items,
             beside.running(program.stop_requested.wait),
         ):
@@ -275,7 +275,7 @@ async def run(
             async with reporter.watching(pid):
                 schedule = CheckSchedule(interval_s, failures)
                 following = keep_registered(
-                    presence, service, readiness, schedule, announce, registry
+                    auto_registration, service, readiness, schedule, announce, registry
                 )
                 warning = [opentelemetry.warn_of_renewals(registry, announce)] if has_otel else []
                 ends = program.ended.wait(), program.stop_requested.wait(), rejected.wait()
@@ -284,7 +284,7 @@ async def run(
                     await _terminate(program)
                     raise rejections[0]
                 if not program.ended.is_set():
-                    draining = presence.drain(timeout=wait_s, grace=grace_s)
+                    draining = auto_registration.drain(timeout=wait_s, grace=grace_s)
                     await first(draining, program.ended.wait(), program.stop_forced.wait())
                     program.end()
                     await program.ended.wait()

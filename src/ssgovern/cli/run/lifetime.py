@@ -15,7 +15,7 @@ from ssgovern.cli.options import Target
 from ssgovern.cli.output import print_json, visible
 from ssgovern.cli.run.checks import NO_ANSWER, CheckSchedule, Readiness, follow
 from ssgovern.cli.run.paused import PausedProgram
-from ssgovern.sdk.client.registering.presence import Presence
+from ssgovern.sdk.client.registering.auto_registration import AutoRegistration
 from ssgovern.sdk.client.registry import Registry
 
 _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
@@ -37,7 +37,7 @@ def announcer(target: Target) -> Callable[[str], None]:
 
 
 async def keep_registered(
-    presence: Presence,
+    auto_registration: AutoRegistration,
     service: str,
     readiness: Readiness,
     schedule: CheckSchedule,
@@ -45,7 +45,7 @@ async def keep_registered(
     registry: Registry,
 ) -> None:
     """Keep a program in traffic while it is ready, until cancelled."""
-    paused = PausedProgram(registry, presence, announce)
+    paused = PausedProgram(registry, auto_registration, announce)
 
     def on_change(fault: str) -> None:
         if fault:

@@ -20,7 +20,7 @@ from ssgovern.model import instance_id
 from ssgovern.sdk.client.connecting.addresses import parse_addresses
 from ssgovern.sdk.client.connecting.credentials import FILE_CHECK_S
 from ssgovern.sdk.client.connecting.tls import Tls
-from ssgovern.sdk.client.registering.presence import Place
+from ssgovern.sdk.client.registering.auto_registration import Place
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder
 

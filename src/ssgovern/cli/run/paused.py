@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
-from ssgovern.sdk.client.registering.presence import Presence
+from ssgovern.sdk.client.registering.auto_registration import AutoRegistration
 from ssgovern.sdk.client.registering.registration import Registration
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.paused import placeholder_for
@@ -24,19 +24,26 @@ class PausedProgram:
     """Lists a placeholder for an instance in a lane, while its check gets no answer."""
 
     def __init__(
-        self, registry: Registry, presence: Presence, announce: Callable[[str], None]
+        self,
+        registry: Registry,
+        auto_registration: AutoRegistration,
+        announce: Callable[[str], None],
     ) -> None:
-        self._registry, self._presence, self._announce = registry, presence, announce
+        self._registry, self._auto_registration, self._announce = (
+            registry,
+            auto_registration,
+            announce,
+        )
         self._is_paused, self._is_ready = asyncio.Event(), asyncio.Event()
 
     def on_check(self, fault: str, *, is_unanswered: bool) -> None:
         """Set the instance's status after a change of its check's result."""
-        held = self._presence.registration
+        held = self._auto_registration.registration
         if is_unanswered and held is not None and held.instance.metadata.get("lane"):
             self._is_ready.clear()
             self._is_paused.set()
             return
-        self._presence.want(Status.DOWN if fault else Status.UP)
+        self._auto_registration.want(Status.DOWN if fault else Status.UP)
         if not fault:
             self._is_ready.set()
 
@@ -45,16 +52,18 @@ class PausedProgram:
         while True:
             await self._is_paused.wait()
             self._is_paused.clear()
-            held = self._presence.registration
+            held = self._auto_registration.registration
             try:
                 async with AsyncExitStack() as stack:
                     try:
                         if held is not None:
                             await stack.enter_async_context(await self._list(held))
                     finally:
-                        self._presence.want(Status.UP if self._is_ready.is_set() else Status.DOWN)
+                        self._auto_registration.want(
+                            Status.UP if self._is_ready.is_set() else Status.DOWN
+                        )
                     await self._is_ready.wait()
-                    while (held := self._presence.registration) and not _is_up(held):
+                    while (held := self._auto_registration.registration) and not _is_up(held):
                         await asyncio.sleep(_POLL_S)
             except SsGovernError as error:
                 self._announce(f"the nodes may not know whether the program is paused: {error}")

@@ -29,7 +29,7 @@ from ssgovern.gateway.xds.resources import ResourceKind
 from ssgovern.gateway.xds.server import AdsServer
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.calls.names import parse_name
-from ssgovern.sdk.calls.records.state import ServedPlace
+from ssgovern.sdk.calls.records.state import ServedInstance
 from ssgovern.sdk.telemetry.reporter import flush_reports_soon
 
 
@@ -118,7 +118,7 @@ class Agent:
         self.spawn(envoy.keep_running())
 
     async def steer(
-        self, proxy: ProxyIdentity, layout: Layout, place: ServedPlace | None = None
+        self, proxy: ProxyIdentity, layout: Layout, place: ServedInstance | None = None
     ) -> Steering:
         """Begin to serve and steer a proxy. Start Envoy first, unless the proxy is gRPC.
 
@@ -145,7 +145,7 @@ class Agent:
         handlers = [limits.handler(), body_length_handler()]
         if envoy is not None:
             admin = self._directory.admin_socket
-            reporter = ProxyReporter(self.context, admin, steering, place or ServedPlace())
+            reporter = ProxyReporter(self.context, admin, steering, place or ServedInstance())
             handlers += reporter.handlers()
             await reporter.begin(envoy)
             self.spawn(reporter.run(envoy))

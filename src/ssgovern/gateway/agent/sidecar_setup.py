@@ -20,13 +20,13 @@ from ssgovern.gateway.envoy.directory import AgentDirectory
 from ssgovern.gateway.envoy.supervisor import EnvoySupervisor
 from ssgovern.gateway.envoy.trust import write_trust
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.calls.records.state import ServedPlace
+from ssgovern.sdk.calls.records.state import ServedInstance
 from ssgovern.sdk.client.registry import Registry
-from ssgovern.sdk.hooks.claims import edge_in_environment
+from ssgovern.sdk.hooks.header_trust import edge_in_environment
 from ssgovern.sdk.rules.enforcers.reports import reported_by
 from ssgovern.sdk.rules.language import roles
 
-__all__ = ["InboundPort", "ServedPlace", "SidecarPlan", "SidecarPorts", "agent_for"]
+__all__ = ["InboundPort", "ServedInstance", "SidecarPlan", "SidecarPorts", "agent_for"]
 
 
 class SidecarPorts(NamedTuple):
@@ -45,7 +45,7 @@ class SidecarPlan(NamedTuple):
     """None for no Envoy."""
     has_xds: bool
     envoy: str | None
-    place: ServedPlace
+    place: ServedInstance
     upstream_ca: Path | None = None
 
 

@@ -19,7 +19,7 @@ from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.calls.subscriptions.follower import RESUBSCRIBE_S
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
-from ssgovern.sdk.calls.subscriptions.pairing import RulePairing
+from ssgovern.sdk.calls.subscriptions.rule_synchronizer import RuleSynchronizer
 from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watch import Watch
@@ -84,7 +84,7 @@ class ServiceSource:
         self._listed: tuple[Instance, ...] = ()
         self._list_usage: Usage | None = None
         self._view: TopicView[Instance] | None = None
-        self._pairing: RulePairing | None = None
+        self._synchronizer: RuleSynchronizer | None = None
         self._has_instances = asyncio.Event()
         self._ended = asyncio.Event()
 
@@ -154,9 +154,9 @@ class ServiceSource:
             self._become_absent()
         finally:
             await cancelled(loading)
-            pairing, self._pairing = self._pairing, None
-            if pairing is not None:
-                pairing.close()
+            synchronizer, self._synchronizer = self._synchronizer, None
+            if synchronizer is not None:
+                synchronizer.close()
             view.users = tuple(usage for usage in view.users if usage != self._usage)
             if self._form == "host" and not self._is_known and self._watches.cache is not None:
                 # A crawler would fill the directory.
@@ -175,16 +175,16 @@ class ServiceSource:
             else:
                 self._become_absent()
             await self._has_instances.wait()
-        pairing = self._pairing or self._pair(view)
+        synchronizer = self._synchronizer or self._pair(view)
         await self._feed.has_arrived.wait()
-        pairing.step()
-        await pairing.has_passed.wait()
+        synchronizer.step()
+        await synchronizer.has_passed.wait()
         self._become_known()
 
-    def _pair(self, view: TopicView[Instance]) -> RulePairing:
+    def _pair(self, view: TopicView[Instance]) -> RuleSynchronizer:
         view.users += (self._usage,)
-        self._pairing = RulePairing(self._watches, view, self._feed, self._on_list)
-        return self._pairing
+        self._synchronizer = RuleSynchronizer(self._watches, view, self._feed, self._on_list)
+        return self._synchronizer
 
     def _become_known(self) -> None:
         self._is_known, self.is_absent = True, False
@@ -196,8 +196,8 @@ class ServiceSource:
 
     def _on_rules(self, _rules: RuleSet) -> None:
         self._feed.defer()
-        if self._pairing is not None:
-            self._pairing.pass_list()
+        if self._synchronizer is not None:
+            self._synchronizer.pass_list()
         self._changed()
 
     def _on_list(self, instances: tuple[Instance, ...]) -> None:
@@ -212,8 +212,8 @@ class ServiceSource:
         """Handle a new list of instances."""
         if self.is_listed:
             self._has_instances.set()
-        if self._pairing is not None:
-            self._pairing.step()
+        if self._synchronizer is not None:
+            self._synchronizer.step()
 
     def on_ended(self) -> None:
         """Handle the rejection of the subscription."""

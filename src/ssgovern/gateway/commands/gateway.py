@@ -32,7 +32,7 @@ from ssgovern.gateway.envoy.trust import write_trust
 from ssgovern.model import ServiceKey, check_key
 from ssgovern.model.hosts import network_in
 from ssgovern.runtime.container import describe_probe
-from ssgovern.sdk.calls.records.state import ServedPlace
+from ssgovern.sdk.calls.records.state import ServedInstance
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.enforcers.reports import reported_by
 from ssgovern.sdk.rules.language.items import (
@@ -278,7 +278,7 @@ async def gateway(
                         trust=trust,
                         headers_kib_max=headers_kib_max,
                     )
-                    place = ServedPlace(port=min(ports.values()))
+                    place = ServedInstance(port=min(ports.values()))
                     steering = await agent.steer(proxy, layout, place)
                     agent.spawn(credentials.run())
                     agent.spawn(signals.reopen_logs(supervisor))

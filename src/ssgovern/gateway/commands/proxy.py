@@ -17,7 +17,7 @@ from ssgovern.cli.services.instances import instance_options
 from ssgovern.gateway.commands.options import proxy_options
 from ssgovern.gateway.commands.sidecar import ProgramProxy, ProxyChoice
 from ssgovern.model import ServiceKey, check_key
-from ssgovern.sdk.client.registering.presence import Place, Presence
+from ssgovern.sdk.client.registering.auto_registration import AutoRegistration, Place
 
 _SCHEDULE = CheckSchedule(interval_s=2.0, failures=3)
 _HELP = """\b
@@ -90,7 +90,7 @@ async def proxy(
     if port is not None:
         parsed = None if check is None else parse_check(check, port)
         readiness = Readiness(port, place.get("host"), parsed, _SCHEDULE.interval_s)
-        client = Presence(
+        client = AutoRegistration(
             beside.registry,
             service,
             proxy_port or port,
@@ -105,7 +105,7 @@ async def proxy(
             assert agent.envoy is not None, "this command always has one"
             if not stop.requested.is_set():
                 announce(f"{service} can call through http://127.0.0.1:{listen_port}")
-            if isinstance(client, Presence):
+            if isinstance(client, AutoRegistration):
                 checking = keep_registered(
                     client, service, readiness, _SCHEDULE, announce, beside.registry
                 )

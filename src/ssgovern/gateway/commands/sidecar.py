@@ -23,12 +23,12 @@ from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.gateway.commands.options import agent_client, directory_for
 from ssgovern.gateway.envoy.bootstrap import grpc_bootstrap
 from ssgovern.model import ServiceKey, instance_id
-from ssgovern.sdk.client.connecting.introduction import (
+from ssgovern.sdk.client.connecting.client_metadata import (
     RUN_LABELS_VARIABLE,
     RUN_PORT_VARIABLE,
     RUN_SERVICE_VARIABLE,
 )
-from ssgovern.sdk.client.registering.presence import Place
+from ssgovern.sdk.client.registering.auto_registration import Place
 from ssgovern.sdk.election.election import RUN_INSTANCE_VARIABLE
 
 if TYPE_CHECKING:
@@ -143,7 +143,7 @@ class ProgramProxy:
             if os.environ.get("GRPC_XDS_BOOTSTRAP"):
                 raise ConfigError("gRPC would read GRPC_XDS_BOOTSTRAP and ignore --xds: unset it")
         port = choice.proxy_port or choice.program_port or 0
-        served = sidecar_setup.ServedPlace(place.get("instance_id") or "", own["host"], port)
+        served = sidecar_setup.ServedInstance(place.get("instance_id") or "", own["host"], port)
         plan = sidecar_setup.SidecarPlan(
             key, labels, ports, choice.has_xds, choice.envoy, served, choice.upstream_ca
         )

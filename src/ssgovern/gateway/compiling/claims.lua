@@ -1,4 +1,4 @@
--- Removes the lane and the caller that an outside user claims, as `sdk/hooks/claims.py` does.
+-- Removes the lane and the caller that an outside user claims, as `sdk/hooks/header_trust.py` does.
 
 local function is_private(address)
   local a, b = address:gsub("^%[::ffff:", ""):match("^(%d+)%.(%d+)%.")

@@ -34,7 +34,7 @@ class ProxyIdentity:
     has_inbound: bool = False
     """Whether a sidecar also receives its program's requests, and draws their lanes there."""
     is_edge: bool | None = None
-    """Whose lane and caller it believes there, as in the SDK's `ClaimPolicy`."""
+    """Whose lane and caller it trusts there, as in the SDK's `HeaderTrustPolicy`."""
     trust: str = ""
     """The file of CAs for instances with `secure=true`. Without it, all are called in clear."""
     headers_kib_max: int = HEADERS_KIB_DEFAULT

@@ -30,7 +30,7 @@ from ssgovern.gateway.reporting.rule_statistics import RuleStatistics
 from ssgovern.gateway.reporting.spans import call_span
 from ssgovern.sdk.calls.context import CallerIdentity
 from ssgovern.sdk.calls.records.counts import AttemptKey, CallCounts, CallSeries
-from ssgovern.sdk.calls.records.state import CalledInstance, GovernorState, ServedPlace
+from ssgovern.sdk.calls.records.state import CalledInstance, GovernorState, ServedInstance
 from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.telemetry.reporter import configure_reporting, report_for
 
@@ -145,7 +145,7 @@ class ProxyReporter:
     """The `ReportedGovernor` of one Envoy."""
 
     def __init__(
-        self, context: AgentContext, admin_socket: Path, steering: Steering, place: ServedPlace
+        self, context: AgentContext, admin_socket: Path, steering: Steering, place: ServedInstance
     ) -> None:
         self._counts = EnvoyCounts(context, admin_socket, steering)
         self.counts: CallCounts = self._counts

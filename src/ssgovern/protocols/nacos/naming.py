@@ -1,6 +1,6 @@
 """Reads and changes services for Nacos clients, on both the HTTP and the gRPC port.
 
-Instances that live only as long as a gRPC connection are handled in `grpc.holdings`.
+Instances that live only as long as a gRPC connection are handled in `grpc.owned_instances`.
 
 Invariant: a request finds an instance by its address, as in Nacos. It therefore also finds
 instances that were registered through other protocols, whatever their ids.

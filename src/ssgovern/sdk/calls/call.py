@@ -136,7 +136,7 @@ class CalledService(Protocol):
     ) -> None:
         """Warn if members of another lane were chosen."""
 
-    def rest(self, upstream: Upstream, until_s: float) -> None:
+    def back_off(self, upstream: Upstream, until_s: float) -> None:
         """Prefer other instances until this time."""
 
     def with_fallback(self, refusal: CallRefusal, facts: GovernedFacts) -> CallRefusal:
@@ -710,7 +710,7 @@ class GovernedCall(LimitedRequest):
     def _end_unanswered(self, now_s: float) -> int:
         """End a call that was refused, failed or was cancelled; return its status class."""
         if self.ticket is not None:
-            self._give_back()
+            self._refund()
         if self._is_loading:
             self._is_loading = False
             self.upstream.in_flight -= 1
@@ -742,7 +742,7 @@ class GovernedCall(LimitedRequest):
             if status >= 500 or status == 429 or error not in ("", "timeout"):
                 self.upstream.distrust = REFUSAL_MEMORY
             if status == 503 and self._retry_after_s:
-                self._target.rest(self.upstream, now_s + min(self._retry_after_s, REST_S_MAX))
+                self._target.back_off(self.upstream, now_s + min(self._retry_after_s, REST_S_MAX))
             circuit, self._circuit = self._circuit, None
             if circuit is not None:
                 group = circuit.group

@@ -32,7 +32,7 @@ from ssgovern.sdk.calls.fallbacks import fallback_names
 from ssgovern.sdk.calls.guard import ServiceGuard
 from ssgovern.sdk.calls.names import parse_name
 from ssgovern.sdk.calls.records.counts import CallCounts
-from ssgovern.sdk.calls.records.state import GovernorState, ServedPlace, loads_of, state_of
+from ssgovern.sdk.calls.records.state import GovernorState, ServedInstance, loads_of, state_of
 from ssgovern.sdk.calls.runtime import GovernorRuntime
 from ssgovern.sdk.calls.selection.own_lanes import SERVING
 from ssgovern.sdk.calls.selection.probing import LoopLag
@@ -41,7 +41,7 @@ from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.calls.unknown import UnknownNames
 from ssgovern.sdk.client.capability import kept_with
-from ssgovern.sdk.client.connecting.introduction import DEFAULT_CLIENT_NAME, port_of_run
+from ssgovern.sdk.client.connecting.client_metadata import DEFAULT_CLIENT_NAME, port_of_run
 from ssgovern.sdk.client.registry import Registry, name_process
 from ssgovern.sdk.configuration.supplied import SUPPLIED
 from ssgovern.sdk.rules import limits
@@ -68,7 +68,7 @@ class Governor:
         count calls against the limits separately.
         """
         self.counts = CallCounts()
-        self.places: dict[str, ServedPlace] = {}
+        self.places: dict[str, ServedInstance] = {}
         """For each service that this process serves, where it is registered. Telemetry reports use
         this to identify the instance.
         """
@@ -159,7 +159,7 @@ class Governor:
                 name, served = self._runtime.identity.name, [e for e, _ in self._guard_followers]
             words = [roles.calling_as(name)]
             for service in served:
-                place = self.places.get(service, ServedPlace())
+                place = self.places.get(service, ServedInstance())
                 port = place.port or port_of_run(service)
                 words.append(roles.serving_at(service, place.host, port))
             words += map(roles.having, fallback_names())

@@ -187,7 +187,7 @@ class Admission(LimitedRequest):
                 return
             self._is_ended = True
             if self.ticket is not None:
-                self._give_back()
+                self._refund()
             elif self._taken:
                 self._release(now_s)
             counts.add(key, now_s - self._started_s)

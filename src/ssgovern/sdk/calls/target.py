@@ -344,7 +344,7 @@ class CallTarget:
             self._warned_s = now_s
             self.runtime.log(logging.WARNING, standing_in(self.name, lanes))
 
-    def rest(self, upstream: Upstream, until_s: float) -> None:
+    def back_off(self, upstream: Upstream, until_s: float) -> None:
         """Prefer other instances until this time."""
         upstream.rests_until_s = until_s
         self.selections.clear()

@@ -19,12 +19,12 @@ from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.base import RegistryBase
-from ssgovern.sdk.client.connecting.credentials import Credential
-from ssgovern.sdk.client.connecting.introduction import (
+from ssgovern.sdk.client.connecting.client_metadata import (
     DEFAULT_CLIENT_NAME,
     PROCESS_SERVICE,
     service_of_run,
 )
+from ssgovern.sdk.client.connecting.credentials import Credential
 from ssgovern.sdk.client.connecting.retries import RetrySchedule
 from ssgovern.sdk.client.following.documents import ReceivedDocument
 from ssgovern.sdk.client.following.watches import Watches

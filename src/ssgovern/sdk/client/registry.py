@@ -40,12 +40,12 @@ from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.connecting.addresses import parse_addresses
-from ssgovern.sdk.client.connecting.credentials import TokenSource
-from ssgovern.sdk.client.connecting.introduction import (
+from ssgovern.sdk.client.connecting.client_metadata import (
     DEFAULT_CLIENT_NAME,
     PROCESS_SERVICE,
     service_of_run,
 )
+from ssgovern.sdk.client.connecting.credentials import TokenSource
 from ssgovern.sdk.client.connecting.session import ClientSession
 from ssgovern.sdk.client.connecting.tls import TlsOption, dialler_of
 from ssgovern.sdk.client.following.cache import Cache
@@ -58,8 +58,8 @@ from ssgovern.sdk.client.operating.subscribers import Delivery, Release, Service
 from ssgovern.sdk.client.registering.batches import BatchRegistration
 from ssgovern.sdk.client.registering.checking import hold_report
 from ssgovern.sdk.client.registering.draining import DrainSteps, drain_instance
-from ssgovern.sdk.client.registering.holdings import Holdings
 from ssgovern.sdk.client.registering.own_host import OwnHost, why_unreachable
+from ssgovern.sdk.client.registering.owned_instances import OwnedInstances
 from ssgovern.sdk.client.registering.registration import (
     Pending,
     Registration,
@@ -88,7 +88,7 @@ CACHE_CLOSE_TIMEOUT_S = 5.0
 
 OnConnection = Callable[[ConnectionState], None]
 
-_OF_PROCESS: WeakValueDictionary[str, Holdings] = WeakValueDictionary()
+_OF_PROCESS: WeakValueDictionary[str, OwnedInstances] = WeakValueDictionary()
 """The addresses that this process has registered. Simulated processes keep their own."""
 _CLIENTS: WeakSet[Registry] = WeakSet()
 
@@ -139,15 +139,19 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         self._cache_dir = arguments.path("cache_dir", cache_dir) if cache_dir else None
         timeout_s = arguments.seconds("timeout", timeout)
         self._on_connection = on_connection
-        self._holdings = Holdings(_OF_PROCESS if isinstance(runtime, RealRuntime) else None)
-        self._own_host = OwnHost(self._holdings, runtime, self._register_at, self._deregister_at)
+        self._owned_instances = OwnedInstances(
+            _OF_PROCESS if isinstance(runtime, RealRuntime) else None
+        )
+        self._own_host = OwnHost(
+            self._owned_instances, runtime, self._register_at, self._deregister_at
+        )
         self._warned_of_loopback = False
         watches = Watches(runtime)
         session = ClientSession(
             self._addresses,
             runtime=runtime,
             client_name=client_name,
-            holdings=self._holdings,
+            owned_instances=self._owned_instances,
             watches=watches,
             on_state=self._on_state,
             on_moved=self._own_host.on_moved,
@@ -433,7 +437,9 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         wanted = [(key, checked(instance)) for key, instance in wanted]
         if len({key.service for key, _ in wanted}) == 1:
             self._session.introduce(service=wanted[0][0])
-        outcomes = await BatchRegistration(self._session, self._holdings).register(wanted, deadline)
+        outcomes = await BatchRegistration(self._session, self._owned_instances).register(
+            wanted, deadline
+        )
         found = [
             outcome
             if isinstance(outcome, SsGovernError)
@@ -513,7 +519,7 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         if not if_revision:
             # Forget the instance before sending: even if the request fails, the instance must not
             # be registered again after a lost session.
-            self._holdings.drop(key, instance_id)
+            self._owned_instances.drop(key, instance_id)
             self._own_host.forget(key, instance_id)
         request = native_pb2.DeregisterRequest(
             service=key_to_wire(key),
@@ -529,7 +535,7 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
             repeatable=repeatable,
             key=key,
         )
-        self._holdings.drop(key, instance_id)
+        self._owned_instances.drop(key, instance_id)
         self._session.on_acknowledged(key, response.epoch, response.revision)
         return response
 
@@ -597,7 +603,7 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         try:
             return await self._send_update(request, key, deadline)
         except NotFoundError:
-            held = self._holdings.held(key, request.instance_id)
+            held = self._owned_instances.held(key, request.instance_id)
             if held is None or request.if_revision or self._session.map.is_single:
                 raise
             # Our session expired while the primary was unreachable, and the instance has not been
@@ -619,9 +625,11 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
             key=key,
         )
         self._session.on_acknowledged(key, response.epoch, response.revision)
-        if (held := self._holdings.held(key, request.instance_id)) is not None:
+        if (held := self._owned_instances.held(key, request.instance_id)) is not None:
             # Keep the checks as they were registered: a response lacks their headers and body.
-            self._holdings.hold(key, replace(own_from_wire(response.instance), checks=held.checks))
+            self._owned_instances.hold(
+                key, replace(own_from_wire(response.instance), checks=held.checks)
+            )
         return response
 
     async def report_check(
@@ -655,11 +663,11 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
                 await self._session.call(kind, request, answer, deadline, repeatable=True, key=key)
             )
 
-        hold_report(self._holdings, key, instance_id, check_id, state)
+        hold_report(self._owned_instances, key, instance_id, check_id, state)
         try:
             return await send()
         except NotFoundError:
-            held = hold_report(self._holdings, key, instance_id, check_id, state)
+            held = hold_report(self._owned_instances, key, instance_id, check_id, state)
             if held is None or self._session.map.is_single:
                 raise
             # This client owns the instance, but has not yet registered it again with the shard's
@@ -798,7 +806,7 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
             # Do not remove an instance that was registered again during the drain. This client owns
             # the instance, so it can tell that from its own record of registrations (`_holdings`),
             # and needs no revision check on the node.
-            held = self._holdings.held(key, instance_id)
+            held = self._owned_instances.held(key, instance_id)
             if held is not None and held.status in (Status.UP, Status.STARTING):
                 return None
             return await self._deregister(key, instance_id, deadline())
@@ -841,7 +849,9 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
     def _own_instance(self, key: ServiceKey) -> Instance | None:
         # `govern` registers through a client of its own.
         others = list(_CLIENTS) if isinstance(self._runtime, RealRuntime) else []
-        held = (client._holdings.first_of(key) for client in (self, *others) if client.is_open)
+        held = (
+            client._owned_instances.first_of(key) for client in (self, *others) if client.is_open
+        )
         return next(filter(None, held), None)
 
     # --- capabilities ----------------------------------------------------------------------

@@ -15,7 +15,7 @@ from ssgovern.model import DEFAULT_GROUP, LogPosition, Pattern, ServiceKey, chec
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.connecting.introduction import name_for
+from ssgovern.sdk.client.connecting.client_metadata import name_for
 from ssgovern.sdk.client.operating.delivery import OnDelivery
 from ssgovern.sdk.client.operating.subscribers import Delivery, ServiceSubscribers
 from ssgovern.sdk.configuration.approving import Approving

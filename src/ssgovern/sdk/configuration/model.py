@@ -26,7 +26,7 @@ from ssgovern.sdk.configuration.scalars import (
 from ssgovern.sdk.configuration.settings_sources import without_overridden
 from ssgovern.sdk.configuration.tree import (
     EMPTY,
-    Bare,
+    PlainScalar,
     Private,
     Tagged,
     Unconverted,
@@ -240,7 +240,9 @@ class Converter:
             return " (the value is not shown: it may be secret)"
         if tree is EMPTY:
             return ', but the key has no value: remove the key, or write "" for empty text'
-        shown = f"{tree!s:.80}" if isinstance(tree, (Bare, Tagged)) else f"{plain(tree)!r:.80}"
+        shown = (
+            f"{tree!s:.80}" if isinstance(tree, (PlainScalar, Tagged)) else f"{plain(tree)!r:.80}"
+        )
         return f", not {shown}"
 
     def _checked(self, build: Callable[[], Any], tree: Any, kind: Kind, path: str) -> Any:
@@ -294,7 +296,7 @@ def _split(text: str) -> list[str]:
     """Read `a, b` as a list."""
     if is_null(text) or text.lstrip().startswith("[") or "\n" in text.strip():
         raise MismatchError("a list")
-    if isinstance(text, Bare) and "," not in text:
+    if isinstance(text, PlainScalar) and "," not in text:
         return [text]
     marked = Private if isinstance(text, Private) else str
     return [marked(part.strip()) for part in text.split(",")] if text.strip() else []

@@ -11,7 +11,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 
-from ssgovern.sdk.configuration.tree import Bare, is_null, plain, relaxed
+from ssgovern.sdk.configuration.tree import PlainScalar, is_null, plain, relaxed
 
 _BOOLEANS = {
     **dict.fromkeys(("true", "yes", "on", "1"), True),
@@ -61,7 +61,7 @@ def scalar(tree: Any, class_: Any) -> Any:
     if parse is None:
         raise MismatchError(f"a supported field type in place of {needed}")
     if type(tree) in (int, float) and class_ in (int, float, Decimal):
-        tree = Bare(str(tree), tree)
+        tree = PlainScalar(str(tree), tree)
     if type(tree) is bool and class_ is str:
         return str(tree).lower()
     if isinstance(tree, str) and not is_null(tree):
@@ -135,7 +135,7 @@ def _checked(pattern: str, text: str) -> str:
 
 
 def _check_not_octal(text: str) -> None:
-    if isinstance(text, Bare) and _OCTAL.fullmatch(text):
+    if isinstance(text, PlainScalar) and _OCTAL.fullmatch(text):
         raise AmbiguityError("a number without a leading zero (0o644 is octal)")
 
 
@@ -145,7 +145,7 @@ def _whole(text: str) -> int:
         with contextlib.suppress(ValueError):
             return int(text, base)
     number = Decimal(text)
-    is_number = isinstance(text, Bare) or "e" in text.lower()
+    is_number = isinstance(text, PlainScalar) or "e" in text.lower()
     if not is_number or number.adjusted() > _DIGITS_MAX or number != number.to_integral_value():
         raise ValueError
     return int(number)

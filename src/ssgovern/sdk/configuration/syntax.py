@@ -19,8 +19,8 @@ from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.configuration.profiles import combined
 from ssgovern.sdk.configuration.properties import properties_documents
 from ssgovern.sdk.configuration.tree import (
-    Bare,
     ParseError,
+    PlainScalar,
     duplicate,
     place_at,
     plain,
@@ -49,7 +49,7 @@ def parse_documents(
     """Return the tree of each document; for xml and text, the text itself.
 
     A duplicate key in YAML or JSON has its last value, unless `on_duplicate` raises its argument.
-    With `bare_keys`, unquoted YAML keys such as `on` and `1.10` are `Bare`, as values are.
+    With `bare_keys`, unquoted YAML keys such as `on` and `1.10` are `PlainScalar`, as values are.
     """
     text = text.removeprefix("\ufeff")
     try:
@@ -153,7 +153,7 @@ def _json(text: str, on_duplicate: OnDuplicate) -> Any:
         tree = json.loads(
             text,
             parse_constant=refuse,
-            parse_int=lambda typed: Bare(typed, int(typed)),
+            parse_int=lambda typed: PlainScalar(typed, int(typed)),
             parse_float=_bare_float,
             object_pairs_hook=mapping,
         )
@@ -179,8 +179,8 @@ def _json_duplicate(text: str) -> ParseError | None:
     return None
 
 
-def _bare_float(typed: str) -> Bare:
-    return Bare(typed, float(typed))
+def _bare_float(typed: str) -> PlainScalar:
+    return PlainScalar(typed, float(typed))
 
 
 def _toml(text: str) -> Any:
@@ -206,7 +206,7 @@ def _with_digits(tree: Any, respelt: set[int]) -> Any:
         return {key: _with_digits(child, respelt) for key, child in tree.items()}
     if isinstance(tree, list):
         return [_with_digits(child, respelt) for child in tree]
-    return Bare(str(tree), tree) if type(tree) is int and tree not in respelt else tree
+    return PlainScalar(str(tree), tree) if type(tree) is int and tree not in respelt else tree
 
 
 def _check_xml(text: str) -> None:

@@ -14,7 +14,7 @@ from typing import Any, Self
 _SEPARATOR = re.compile(r"(?<=[^\W_])[-_](?=[^\W_])")
 
 
-class Bare(str):
+class PlainScalar(str):
     """A scalar that was typed without quotes: its text, and its `value` if no field has a type."""
 
     __slots__ = ("value",)
@@ -32,7 +32,7 @@ class Private(str):
     __slots__ = ()
 
 
-EMPTY = Bare("", None)
+EMPTY = PlainScalar("", None)
 """The value of a YAML key that has nothing after it."""
 
 
@@ -54,7 +54,7 @@ class Unconverted:
 def plain(tree: Any) -> Any:
     """Return the value that a tree has without a model."""
     if isinstance(tree, str):
-        return tree.value if isinstance(tree, Bare) else str(tree)
+        return tree.value if isinstance(tree, PlainScalar) else str(tree)
     if isinstance(tree, dict):
         found = {plain(key): plain(child) for key, child in tree.items()}
         # In Python, the keys `1` and `true` are equal.
@@ -66,7 +66,7 @@ def plain(tree: Any) -> Any:
 
 def is_null(tree: Any) -> bool:
     """Whether a value is `null` or empty."""
-    return tree is None or (isinstance(tree, Bare) and tree.value is None)
+    return tree is None or (isinstance(tree, PlainScalar) and tree.value is None)
 
 
 def relaxed(name: str) -> str:

@@ -15,8 +15,8 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.configuration.limits import CONFIG_WRITTEN_OUT_MAX
 from ssgovern.sdk.configuration.tree import (
     EMPTY,
-    Bare,
     ParseError,
+    PlainScalar,
     Tagged,
     duplicate,
     place_at,
@@ -38,7 +38,7 @@ _GUESS = re.compile(
     r"|[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN))"
     r"|(?P<timestamp>[0-9]{4}-[0-9]{2}-[0-9]{2}(?:[Tt ].+)?)"
 )
-_MERGE = Bare("<<", "<<")
+_MERGE = PlainScalar("<<", "<<")
 
 
 def yaml_documents(
@@ -130,16 +130,16 @@ class _Builder:
         if not text:
             return EMPTY
         if text in _WORDS:
-            return Bare(text, _WORDS[text])
+            return PlainScalar(text, _WORDS[text])
         if text[0] not in "0123456789+-.":
             return _MERGE if text == _MERGE else text
         if (found := _GUESS.fullmatch(text)) is None:
-            return Bare(text, text)
+            return PlainScalar(text, text)
         try:
-            return Bare(text, self._construct(f"{_STANDARD}{found.lastgroup}", text))
+            return PlainScalar(text, self._construct(f"{_STANDARD}{found.lastgroup}", text))
         except ValueError:
             # Text such as `2024-13-45` only resembles a date.
-            return Bare(text, text)
+            return PlainScalar(text, text)
 
     def _construct(self, tag: str, text: str) -> Any:
         construct = self._yaml.SafeLoader.yaml_constructors[tag]
@@ -174,7 +174,7 @@ class _Builder:
         while not isinstance(event := self._next(), self._yaml.MappingEndEvent):
             key, value = self._node(event), self._node(self._next())
             if key is not _MERGE:
-                key = key if self._bare_keys and isinstance(key, Bare) else _key(key, event)
+                key = key if self._bare_keys and isinstance(key, PlainScalar) else _key(key, event)
                 if key in own:
                     self._on_duplicate(duplicate(str(key), *_place(event.start_mark)))
                 own[key] = value
@@ -193,7 +193,7 @@ class _Builder:
 
 def _key(tree: Any, event: Any) -> Any:
     """Return a hashable key. Keys such as `on` and `1.10` stay text."""
-    if isinstance(tree, Bare):
+    if isinstance(tree, PlainScalar):
         return tree if str(tree.value).lower() == tree.lower() else str(tree)
     if isinstance(tree, list):
         return tuple(plain(_key(child, event)) for child in tree)

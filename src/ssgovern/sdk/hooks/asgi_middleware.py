@@ -21,9 +21,9 @@ from ssgovern.sdk.calls.limiters.waiting import wait
 from ssgovern.sdk.calls.records.counts import MARK, MARK_HEADER
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.hooks import cors
-from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.facts import LazyFacts, raw_header
 from ssgovern.sdk.hooks.forwarded import TrustedProxies
+from ssgovern.sdk.hooks.header_trust import HeaderTrustPolicy
 from ssgovern.sdk.hooks.routes import asgi_route
 from ssgovern.sdk.hooks.serving import ServedService
 
@@ -139,8 +139,8 @@ class _AsgiSocket(_AsgiRequest):
         super().end(status)
 
 
-def _believed(
-    guard: ServiceGuard, request: _AsgiRequest, claims: ClaimPolicy, scope: Scope
+def _trusted(
+    guard: ServiceGuard, request: _AsgiRequest, claims: HeaderTrustPolicy, scope: Scope
 ) -> dict[str, str]:
     """Return the headers of the request's context, and remove the others from `scope`."""
     carried: dict[str, str] = {}
@@ -151,14 +151,14 @@ def _believed(
     if not carried or claims.is_member(guard, carried):
         return carried
     peer = client[0] if (client := scope.get("client")) else ""
-    believed = claims.believed(carried, peer, request.header, scope.get("http_version", ""))
-    if believed is not carried:
+    trusted = claims.trusted(carried, peer, request.header, scope.get("http_version", ""))
+    if trusted is not carried:
         # OpenTelemetry, or a handler that forwards its headers, would pass a claim on.
         scope["headers"] = [
             *(header for header in scope["headers"] if header[0] not in CARRIED_RAW),
-            *((name.encode(), value.encode("latin-1")) for name, value in believed.items()),
+            *((name.encode(), value.encode("latin-1")) for name, value in trusted.items()),
         ]
-    return believed
+    return trusted
 
 
 async def serve(
@@ -173,7 +173,7 @@ async def serve(
         request = _AsgiRequest(scope, send, served.proxies)
     guard = await served.governor.load_guard(served.name, group=served.group)
     is_free = request.method == "OPTIONS" and cors.is_free(app, request)
-    carried = _believed(guard, request, served.claims, scope)
+    carried = _trusted(guard, request, served.claims, scope)
     request.admission = admission = Admission(guard, request, carried, is_free)
     admission.has_other_span = served.has_other_spans
     token = CURRENT.set(admission.context)

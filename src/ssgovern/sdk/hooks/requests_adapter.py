@@ -36,7 +36,7 @@ from ssgovern.sdk.hooks.probe_tls import probe_context
 from ssgovern.sdk.hooks.proxies import host_of, warn_of_proxy
 from ssgovern.sdk.hooks.requests_pools import (
     AIM,
-    Aim,
+    PoolTarget,
     close_manager,
     instance_manager,
     make_aimable,
@@ -246,7 +246,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
             return _sent(inner, outgoing, options, stream=stream)
         make_aimable(inner)
         lease = pools.lease(self.host, self.target, upstream, policy, outgoing)
-        token = AIM.set(Aim(self._url.hostname or "", upstream, lease.pool))
+        token = AIM.set(PoolTarget(self._url.hostname or "", upstream, lease.pool))
         try:
             return _sent(inner, outgoing, options, stream=stream)
         finally:

@@ -20,7 +20,7 @@ from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.rules.language.model import ConnectionPolicy
 
 
-class Aim(NamedTuple):
+class PoolTarget(NamedTuple):
     """Requests for `host` go to `upstream`, through the pools of `manager`."""
 
     host: str
@@ -28,7 +28,7 @@ class Aim(NamedTuple):
     manager: urllib3.PoolManager
 
 
-AIM: ContextVar[Aim | None] = ContextVar("ssgovern aim", default=None)
+AIM: ContextVar[PoolTarget | None] = ContextVar("ssgovern aim", default=None)
 """Set while an adapter sends an attempt."""
 
 

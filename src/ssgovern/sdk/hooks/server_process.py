@@ -20,8 +20,8 @@ from types import FrameType
 from typing import Any
 
 from ssgovern.errors import SsGovernError
+from ssgovern.sdk.client.registering.auto_registration import AutoRegistration
 from ssgovern.sdk.client.registering.listening import ListeningSocket
-from ssgovern.sdk.client.registering.presence import Presence
 from ssgovern.sdk.client.registering.stop_pause import GRACE_S
 
 _logger = logging.getLogger("ssgovern.client")
@@ -81,28 +81,35 @@ class ServerProcess:
         return self.is_preloading or "uwsgi" in self.packages
 
     async def on_stop_request(
-        self, presence: Presence, port: ListeningSocket, drain_s: float, grace_s: float | None
+        self,
+        auto_registration: AutoRegistration,
+        port: ListeningSocket,
+        drain_s: float,
+        grace_s: float | None,
     ) -> bool:
         """Hand the instance over to the next worker, or else drain it; return whether it drained.
 
-        After a handover, end the presence at once: a later drain of the server would not reach it.
+        After a handover, end the registration at once: a later drain of the server would not reach
+        it.
         """
         if self._may_be_reloading(port):
             # Hand over before the wait, so that the next worker finds the lease and ends it.
-            await presence.hand_over()
+            await auto_registration.hand_over()
             if not self.is_gunicorn or await _stays_open(port):
                 return False
-        await presence.cancel_handover()
-        await presence.drain(timeout=drain_s, grace=grace_s, killed_s=self._killed_s())
-        if presence.registration is None:
+        await auto_registration.cancel_handover()
+        await auto_registration.drain(timeout=drain_s, grace=grace_s, killed_s=self._killed_s())
+        if auto_registration.registration is None:
             # Another worker on the same port may be registered, so requests may still arrive.
             await asyncio.sleep(GRACE_S if grace_s is None else grace_s)
         else:
             # Another worker may have reached its last request just as the server was stopped.
-            await presence.cancel_handover()
+            await auto_registration.cancel_handover()
         return True
 
-    async def on_exit(self, presence: Presence, port: ListeningSocket, *, has_served: bool) -> None:
+    async def on_exit(
+        self, auto_registration: AutoRegistration, port: ListeningSocket, *, has_served: bool
+    ) -> None:
         """Hand the instance over if the worker exits unasked, as after its last allowed request.
 
         A worker that has served no request failed to boot, or was stopped while it started. If a
@@ -110,7 +117,7 @@ class ServerProcess:
         """
         was_stopped = not getattr(self._worker, "alive", True)
         if was_stopped and not has_served and self._may_be_reloading(port):
-            await presence.hand_over()
+            await auto_registration.hand_over()
             if await _stays_open(port):
                 return
         is_kept = _is_open_in_parent(port)
@@ -122,9 +129,9 @@ class ServerProcess:
         else:
             return
         if is_replaced and has_served:
-            await presence.hand_over()
+            await auto_registration.hand_over()
         else:
-            await presence.cancel_handover()
+            await auto_registration.cancel_handover()
 
     def fail_start(self, error: SsGovernError) -> None:
         """End the server, whose token was rejected, unless this worker replaces an earlier one."""

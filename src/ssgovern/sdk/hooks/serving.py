@@ -10,14 +10,14 @@ from typing import Any, TypedDict, cast
 
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.sdk.calls.governor import Governor, governor_of, is_offline
-from ssgovern.sdk.calls.records.state import ServedPlace
+from ssgovern.sdk.calls.records.state import ServedInstance
 from ssgovern.sdk.client.connecting.credentials import TokenSource
 from ssgovern.sdk.client.connecting.tls import TlsOption
+from ssgovern.sdk.client.registering.auto_registration import Place
 from ssgovern.sdk.client.registering.listening import listening_sockets
-from ssgovern.sdk.client.registering.presence import Place
-from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.exchange import AnyRegistry
 from ssgovern.sdk.hooks.forwarded import TrustedProxies
+from ssgovern.sdk.hooks.header_trust import HeaderTrustPolicy
 
 LISTENS_WITHIN_S = 10.0
 """A process that listens elsewhere, but not at its port, is warned after this long."""
@@ -64,7 +64,7 @@ class ServedService:
         self.is_offline = is_offline(registry)
         """If true, nothing is registered."""
         place.pop("edge", None)
-        self.claims = ClaimPolicy(options.get("edge"))
+        self.claims = HeaderTrustPolicy(options.get("edge"))
         middleware = getattr(_django_settings(), "MIDDLEWARE", None) or ()
         self.has_other_spans = any(str(entry).startswith("opentelemetry.") for entry in middleware)
         """Whether OpenTelemetry's middleware for Django records a span for each request. That span
@@ -129,7 +129,7 @@ class ServedService:
         labels = {**(place.get("metadata") or {}), **{k: v for k, v in own.items() if v}}
         self.governor.identify(self.name, labels, group=self.group)
         instance_id = place.get("instance_id") or ""
-        self.governor.places[self.name] = ServedPlace(instance_id, own["host"], port or 0)
+        self.governor.places[self.name] = ServedInstance(instance_id, own["host"], port or 0)
 
 
 def _django_settings() -> Any:

@@ -19,9 +19,9 @@ from ssgovern.sdk.calls.limiters.waiting import wait_blocking
 from ssgovern.sdk.calls.records.counts import MARK, MARK_HEADER
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.hooks import cors
-from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.facts import LazyFacts, header_text
 from ssgovern.sdk.hooks.forwarded import TrustedProxies
+from ssgovern.sdk.hooks.header_trust import HeaderTrustPolicy
 from ssgovern.sdk.hooks.routes import wsgi_route
 
 
@@ -121,7 +121,7 @@ def serve(
     start_response: StartResponse,
     *,
     proxies: TrustedProxies | None = None,
-    claims: ClaimPolicy | None = None,
+    claims: HeaderTrustPolicy | None = None,
     has_other_span: bool = False,
 ) -> Iterable[bytes]:
     """Serve one request."""
@@ -131,13 +131,13 @@ def serve(
     carried = {name: environ[variable] for name, variable in _CARRIED if variable in environ}
     if carried and claims is not None and not claims.is_member(guard, carried):
         version = environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/")
-        believed = claims.believed(carried, environ.get("REMOTE_ADDR", ""), request.header, version)
-        if believed is not carried:
+        trusted = claims.trusted(carried, environ.get("REMOTE_ADDR", ""), request.header, version)
+        if trusted is not carried:
             # OpenTelemetry, or a handler that forwards its headers, would pass a claim on.
             for name in carried:
                 environ.pop(_variable(name), None)
-            environ.update({_variable(name): value for name, value in believed.items()})
-            carried = believed
+            environ.update({_variable(name): value for name, value in trusted.items()})
+            carried = trusted
     is_free = request.method == "OPTIONS" and cors.is_free(app, request, environ)
     request.admission = admission = Admission(guard, request, carried, is_free)
     admission.has_other_span = has_other_span

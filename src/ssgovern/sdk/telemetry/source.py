@@ -23,7 +23,7 @@ from ssgovern.sdk.calls.records.counts import (
     CallSeries,
     CallSpan,
 )
-from ssgovern.sdk.calls.records.state import GovernorState, ServedPlace
+from ssgovern.sdk.calls.records.state import GovernorState, ServedInstance
 from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry import limits
@@ -58,7 +58,7 @@ class ReportedGovernor(Protocol):
     """The part of a governor that the reporter reads."""
 
     counts: CallCounts
-    places: dict[str, ServedPlace]
+    places: dict[str, ServedInstance]
 
     def identity(self, service: str = "") -> CallerIdentity:
         """Return the identity of a service that this process serves; by default, its own."""
@@ -286,7 +286,7 @@ class ReportSource:
         return all(outcomes)
 
     def _sender(self, service: str) -> dict[str, str]:
-        place = self.governor.places.get(service) or ServedPlace()
+        place = self.governor.places.get(service) or ServedInstance()
         instance = place.instance_id or self._machine_name
         if place.port and not place.instance_id:
             instance = instance_id(place.host or self.finder.local_host or instance, place.port)

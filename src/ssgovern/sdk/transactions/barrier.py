@@ -50,7 +50,7 @@ _CLOCKS_DIFFER_S = 1_800
 
 
 @dataclass(slots=True)
-class Passage:
+class BarrierAttempt:
     """One order's way through the barrier. The barrier sets `finding`, and may set `result`."""
 
     order: str
@@ -83,7 +83,7 @@ class _Row(NamedTuple):
 
 @asynccontextmanager
 async def guarded(
-    database: LocalDatabase, tables: BarrierTables, passage: Passage, now_s: int
+    database: LocalDatabase, tables: BarrierTables, passage: BarrierAttempt, now_s: int
 ) -> AsyncIterator[bool]:
     """Run a block in a transaction with the branch's row; yield whether the order has work to do.
 
@@ -136,7 +136,7 @@ async def guarded(
 
 
 async def _meet_row(
-    database: LocalDatabase, passage: Passage, now_s: int, *, is_wide: bool
+    database: LocalDatabase, passage: BarrierAttempt, now_s: int, *, is_wide: bool
 ) -> bool:
     """Return what `guarded` yields for a branch whose row exists."""
     order, own = passage.order, (passage.key, passage.branch)
@@ -176,7 +176,7 @@ async def _meet_row(
 
 
 async def _complete(
-    database: LocalDatabase, passage: Passage, now_s: int, *, is_wide: bool
+    database: LocalDatabase, passage: BarrierAttempt, now_s: int, *, is_wide: bool
 ) -> bool:
     """Complete the row of a block that has done its work; return whether it was still there."""
     values = now_s, passage.key, passage.branch
@@ -192,18 +192,18 @@ async def _complete(
     return done.changed > 0
 
 
-def _has_other_steps(row: _Row, passage: Passage) -> bool:
+def _has_other_steps(row: _Row, passage: BarrierAttempt) -> bool:
     return bool(row.checksum and passage.checksum and row.checksum != passage.checksum)
 
 
-def _is_of_earlier_run(row: _Row, passage: Passage) -> bool:
+def _is_of_earlier_run(row: _Row, passage: BarrierAttempt) -> bool:
     if row.began_ms and passage.began_ms:
         return row.began_ms != passage.began_ms
     return row.at_s + _CLOCKS_DIFFER_S < passage.began_ms // 1000
 
 
 def _left_in_doubt(
-    database: LocalDatabase, passage: Passage, state: str, now_s: int
+    database: LocalDatabase, passage: BarrierAttempt, state: str, now_s: int
 ) -> RuntimeError:
     passage.finding = pb.NO_FINDING
     reset = "delete that row" if state == "done" else f"set state = 'done', at = {now_s} there"
@@ -215,7 +215,7 @@ def _left_in_doubt(
     )
 
 
-def _reused(passage: Passage) -> Refused:
+def _reused(passage: BarrierAttempt) -> Refused:
     passage.finding = pb.OTHER_STEPS
     return Refused(f"the barrier of {passage.resource} knows this id with other steps")
 

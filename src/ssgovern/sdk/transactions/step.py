@@ -10,7 +10,7 @@ from typing import Any, Literal
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.transactions.barrier import Passage, guarded
+from ssgovern.sdk.transactions.barrier import BarrierAttempt, guarded
 from ssgovern.sdk.transactions.barrier_table import BarrierTables
 from ssgovern.sdk.transactions.databases import database_of, is_passing
 from ssgovern.sdk.transactions.ids import key_of
@@ -68,7 +68,7 @@ class Step:
         self.order = order
         """The instruction: `do`, `confirm`, `undo` or `check`."""
         self.payload = payload
-        self.passage = Passage(
+        self.passage = BarrierAttempt(
             order,
             resource,
             key_of(client.namespace, transaction),

@@ -140,9 +140,13 @@ class MinPositions:
         session, watches = self.relay
         request = native_pb2.GetRequest(service=key_to_wire(key), replica_too=True)
         answer = await session.ask(
-            feed.feeder.node_id, MessageType.GET, request, raw_pb2.RawGetResponse, began_s + _READ_S
+            feed.watch_stream.node_id,
+            MessageType.GET,
+            request,
+            raw_pb2.RawGetResponse,
+            began_s + _READ_S,
         )
-        watches.on_read(feed.feeder, key, answer)
+        watches.on_read(feed.watch_stream, key, answer)
         self._read_s[key] = began_s
         self._maybe_sweep(began_s)
         self._on_read()

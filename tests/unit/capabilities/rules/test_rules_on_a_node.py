@@ -26,7 +26,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.subscriptions import following
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
-from ssgovern.sdk.calls.subscriptions.pairing import HOLD_S
+from ssgovern.sdk.calls.subscriptions.rule_synchronizer import HOLD_S
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.configuration.review import reviewed

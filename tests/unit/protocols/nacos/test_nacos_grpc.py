@@ -30,7 +30,7 @@ from ssgovern import limits
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
 from ssgovern.errors import DeadlineExceededError, LimitExceededError, UnavailableError
 from ssgovern.protocols.nacos import limits as nacos_limits
-from ssgovern.protocols.nacos.grpc import holdings, server
+from ssgovern.protocols.nacos.grpc import owned_instances, server
 from ssgovern.protocols.nacos.grpc.session import NacosSession
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.operating.access import AccessAdministration
@@ -48,7 +48,7 @@ from ssgovern.wire.pb.peer_pb2 import PortLoad
 def _short_times(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nacos_limits, "NACOS_MERGE_MS", 5)
     monkeypatch.setattr(nacos_limits, "NACOS_RENEW_MS", 50)
-    monkeypatch.setattr(holdings, "GRACE_S", 0.1)
+    monkeypatch.setattr(owned_instances, "GRACE_S", 0.1)
 
 
 def md5(text: str) -> str:
@@ -512,11 +512,11 @@ def test_a_dismissed_client_has_one_reason_to_reconnect(
     """Regression: the Python client's second reconnection cancelled its registration for good."""
     registering: asyncio.Queue[NacosSession] = asyncio.Queue()
 
-    async def hang(_holdings: object, session: NacosSession, *_more: object) -> None:
+    async def hang(_owned_instances: object, session: NacosSession, *_more: object) -> None:
         registering.put_nowait(session)
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(holdings.NacosHoldings, "replace", hang)
+    monkeypatch.setattr(owned_instances.NacosOwnedInstances, "replace", hang)
 
     async def body(served: Served) -> None:
         async with connected(served.ports["nacos"], version) as client:
@@ -562,8 +562,8 @@ def test_a_cut_of_most_connections_removes_no_instance_at_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: int, staying: int, *, is_cut: bool
 ) -> None:
     """Regression: when a balancer went back to Nacos, instances left before their copies came."""
-    monkeypatch.setattr(holdings, "_CUT_WITHIN_S", 600.0)
-    monkeypatch.setattr(holdings, "GRACE_S", 0.5)
+    monkeypatch.setattr(owned_instances, "_CUT_WITHIN_S", 600.0)
+    monkeypatch.setattr(owned_instances, "GRACE_S", 0.5)
 
     async def body(served: Served) -> None:
         async def register(stack: AsyncExitStack, ports: list[int]) -> None:
@@ -577,7 +577,7 @@ def test_a_cut_of_most_connections_removes_no_instance_at_first(
             async with AsyncExitStack() as balancer:
                 await register(balancer, cut)
             if is_cut:
-                await asyncio.sleep(3 * holdings.GRACE_S)
+                await asyncio.sleep(3 * owned_instances.GRACE_S)
             await until_ports(served.http["nacos"], "s", kept + cut if is_cut else kept)
 
     with_nacos(tmp_path, body)

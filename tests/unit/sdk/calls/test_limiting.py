@@ -107,7 +107,7 @@ BUGS = {
     "edits refill": (RateLimiter, "configure", "if due_s > last_s and calls", "if False"),
     "edits keep times": (RateLimiter, "configure", ") / self._interval_s", ") / interval_s"),
     "keys share a counter": (LimitedRequest, "_pass_limits", "limit.key_of is None", "True"),
-    "rejected calls use tokens": (LimitedRequest, "_refuse", "self._give_back()", "pass"),
+    "rejected calls use tokens": (LimitedRequest, "_refuse", "self._refund()", "pass"),
     "one place too many": (Bulkhead, "take", "in_use <= places", "in_use - 1 <= places"),
     "last come first served": (Bulkhead, "_serve", "last=False", "last=True"),
     "a handed-over place is free": (Bulkhead, "_serve", "places.in_use += 1", "pass"),
@@ -118,7 +118,7 @@ BUGS = {
         "limit.bulkhead.withdraw(key, ticket)",
         "pass",
     ),
-    "cancelled winners leak": (Admission, "end", "self._give_back()", "pass"),
+    "cancelled winners leak": (Admission, "end", "self._refund()", "pass"),
 }
 
 

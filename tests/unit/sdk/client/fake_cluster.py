@@ -327,7 +327,7 @@ class FakeCluster:
 
         self.change(drop)
 
-    def give_back(self, number: int) -> None:
+    def refund(self, number: int) -> None:
         """Put a returned node back into its in-sync sets."""
         self.live[number] = True
 

@@ -444,9 +444,9 @@ def test_a_removal_that_comes_with_the_answer_to_the_registration_counts() -> No
             connection.on_frame = answer_and_remove  # type: ignore[method-assign]
             await registry.register(service.service, port=1, instance_id="i1")
             await asyncio.sleep(0.1)
-            assert registry._holdings.held(service, "i1") is None
+            assert registry._owned_instances.held(service, "i1") is None
             await registry.register(service.service, port=1, instance_id="i1")
-            assert registry._holdings.held(service, "i1") is not None
+            assert registry._owned_instances.held(service, "i1") is not None
 
     stage.play(program)
 

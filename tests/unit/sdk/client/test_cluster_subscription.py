@@ -112,7 +112,7 @@ def test_a_subscription_returns_to_a_recovered_node() -> None:
                 await asyncio.sleep(60)
                 [other] = follows(stage)
                 stage.cluster.processes[node].start()
-                stage.cluster.give_back(node)
+                stage.cluster.refund(node)
                 started = now()
                 while follows(stage) != [node]:
                     assert other in follows(stage) or node in follows(stage)
@@ -349,7 +349,7 @@ def test_a_prefix_survives_each_node_in_turn() -> None:
                 change = await anext(pay)
                 assert (change.service, ids(change.changed)) == (fresh.service, ["i1"])
                 cluster.processes[number].start()
-                cluster.give_back(number)
+                cluster.refund(number)
                 await asyncio.sleep(40)
                 assert pay.is_current
             assert list(pay.services) == names
@@ -532,12 +532,12 @@ def test_whatever_happens_lists_converge_and_nothing_is_left_behind() -> None:
                             cluster.fail_over(down, tell=rng.random() < 0.5)
                         elif down and rng.random() < 0.3:
                             cluster.processes[down].start()
-                            cluster.give_back(down)
+                            cluster.refund(down)
                             down = 0
                         await asyncio.sleep(rng.uniform(0.0, 3.0))
                     if down:
                         cluster.processes[down].start()
-                        cluster.give_back(down)
+                        cluster.refund(down)
                     await asyncio.sleep(100)
                     for subscription in lists:
                         assert subscription.is_current

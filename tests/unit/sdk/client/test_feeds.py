@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from ssgovern.model import SHARDS, LogPosition, NodeId, Pattern, ServiceKey, ShardId
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.following.feeds import Feeder
+from ssgovern.sdk.client.following.feeds import WatchStream
 from ssgovern.sdk.client.following.watch import Feed, Watch
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
@@ -22,7 +22,7 @@ SHARD = ShardId(7)
 def test_a_node_must_reach_the_highest_known_position() -> None:
     """A node must reach the highest position known for any of a prefix's services in the shard."""
     watch = Watch(Pattern("test", "default", ""), 0)
-    feed = Feed(watch, Feeder(NodeId(1), cast("Any", None), cast("Any", None)), [SHARD])
+    feed = Feed(watch, WatchStream(NodeId(1), cast("Any", None), cast("Any", None)), [SHARD])
     feed.awaited = {LEAST: None, MOST: None}
     feed.on_received(LEAST, SHARD, LogPosition(1, 40), LogPosition(1, 50))
     feed.on_received(MOST, SHARD, LogPosition(1, 40), LogPosition(1, 100))
@@ -47,9 +47,11 @@ class _Owner:
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
         return self.loaded
 
-    def on_read(self, feeder: Feeder, key: ServiceKey, answer: native_pb2.GetResponse) -> None:
+    def on_read(
+        self, watch_stream: WatchStream, key: ServiceKey, answer: native_pb2.GetResponse
+    ) -> None:
         at = LogPosition(answer.epoch, answer.revision)
-        for feed in feeder.feeds:
+        for feed in watch_stream.feeds:
             feed.on_received(key, SHARD, at, at)
 
     def on_settled(self, feed: Feed) -> None:
@@ -80,11 +82,11 @@ def test_an_empty_service_from_another_node_is_not_awaited() -> None:
 
     async def body() -> None:
         owner = _Owner()
-        feeder = Feeder(NodeId(1), cast("Any", owner), RealRuntime())
-        feeder.on_connected()
+        watch_stream = WatchStream(NodeId(1), cast("Any", owner), RealRuntime())
+        watch_stream.on_connected()
         watch = Watch(Pattern("test", "default", ""), 0)
-        feeder.add(Feed(watch, feeder, [ShardId(number) for number in range(SHARDS)]))
-        running = asyncio.create_task(feeder.run(cast("Any", _Channel(owner))))
+        watch_stream.add(Feed(watch, watch_stream, [ShardId(number) for number in range(SHARDS)]))
+        running = asyncio.create_task(watch_stream.run(cast("Any", _Channel(owner))))
         async with asyncio.timeout(1.0):
             await owner.settled.wait()
         running.cancel()

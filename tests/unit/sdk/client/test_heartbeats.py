@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.sdk.client.connecting.heartbeats import Beat, HeartbeatSchedule
+from ssgovern.sdk.client.connecting.heartbeats import HeartbeatKind, HeartbeatSchedule
 from ssgovern.wire.pb import native_pb2
 
 LOCAL = "10.0.0.7:40000"
@@ -21,30 +21,32 @@ def schedule(ttl_ms: int = 5000, *, one_way: bool = True, seen_as: str = "") -> 
         client_address=seen_as,
     )
     beats = HeartbeatSchedule(hello, LOCAL)
-    assert beats.next_beat(0.0, only_follows=False) is Beat.REQUEST
+    assert beats.next_beat(0.0, only_follows=False) is HeartbeatKind.REQUEST
     return beats
 
 
-def answered(beats: HeartbeatSchedule, seconds: int, *, only_follows: bool = False) -> list[Beat]:
+def answered(
+    beats: HeartbeatSchedule, seconds: int, *, only_follows: bool = False
+) -> list[HeartbeatKind]:
     """Return the beats of the next seconds, with a node that answers and grants each request."""
     response = QUIET if only_follows else PLAIN
     beats.on_response(0.0, response)
-    sent: list[Beat] = []
+    sent: list[HeartbeatKind] = []
     for second in range(1, seconds + 1):
         sent.append(beats.next_beat(second, only_follows=only_follows))
-        if sent[-1] is Beat.REQUEST:
+        if sent[-1] is HeartbeatKind.REQUEST:
             beats.on_response(second, response)
     return sent
 
 
 def test_every_second_beat_is_one_way() -> None:
     """With the default times, the node answers half of the beats."""
-    assert answered(schedule(), 6) == [Beat.ONE_WAY, Beat.REQUEST] * 3
+    assert answered(schedule(), 6) == [HeartbeatKind.ONE_WAY, HeartbeatKind.REQUEST] * 3
 
 
 def test_an_old_node_receives_only_requests() -> None:
     """A node that did not announce one-way beats would close the connection on receiving one."""
-    assert answered(schedule(one_way=False), 4) == [Beat.REQUEST] * 4
+    assert answered(schedule(one_way=False), 4) == [HeartbeatKind.REQUEST] * 4
 
 
 @pytest.mark.parametrize("ttl_s", [4, 5, 6, 8, 60])
@@ -54,7 +56,7 @@ def test_silence_is_detected_in_time_to_reconnect(ttl_s: int) -> None:
     beats.on_response(0.0, PLAIN)
     second = 1
     while not beats.is_silent:
-        if beats.next_beat(second, only_follows=False) is Beat.REQUEST:
+        if beats.next_beat(second, only_follows=False) is HeartbeatKind.REQUEST:
             beats.on_timeout(received=False)
         second += 1
     assert second <= min(ttl_s - 1, 7)
@@ -66,21 +68,21 @@ def test_other_messages_show_that_the_node_lives() -> None:
     for second in range(1, 10):
         beats.on_timeout(received=second % 2 == 0)
         assert not beats.is_silent
-        assert beats.next_beat(second, only_follows=False) is Beat.REQUEST
+        assert beats.next_beat(second, only_follows=False) is HeartbeatKind.REQUEST
 
 
 @pytest.mark.parametrize("seen_as", ["", "127.0.0.6:51000", "10.0.0.7:51000"])
 def test_a_quiet_connection_sends_one_request_per_grant(seen_as: str) -> None:
     """If a proxy may be in between, every quiet heartbeat is answered."""
     sent = answered(schedule(seen_as=seen_as), 40, only_follows=True)
-    assert sent == ([Beat.NOTHING] * 19 + [Beat.REQUEST]) * 2
+    assert sent == ([HeartbeatKind.NOTHING] * 19 + [HeartbeatKind.REQUEST]) * 2
 
 
 def test_a_direct_quiet_connection_sends_mostly_one_way() -> None:
     """Without a proxy, heartbeats are as frequent, but only every fifth is answered."""
     sent = answered(schedule(seen_as=LOCAL), 200, only_follows=True)
-    assert sent[19::20] == ([Beat.ONE_WAY] * 4 + [Beat.REQUEST]) * 2
-    assert sent.count(Beat.NOTHING) == 190
+    assert sent[19::20] == ([HeartbeatKind.ONE_WAY] * 4 + [HeartbeatKind.REQUEST]) * 2
+    assert sent.count(HeartbeatKind.NOTHING) == 190
 
 
 @pytest.mark.parametrize("last_packet_s", [0.0, 2.5])
@@ -90,32 +92,35 @@ def test_a_direct_connection_probes_with_a_request(last_packet_s: float) -> None
     beats.on_response(0.0, QUIET)
     if not last_packet_s:
         beats.probe()
-    assert beats.next_beat(20.0, only_follows=True, last_packet_s=last_packet_s) is Beat.REQUEST
+    assert (
+        beats.next_beat(20.0, only_follows=True, last_packet_s=last_packet_s)
+        is HeartbeatKind.REQUEST
+    )
 
 
 def test_a_follower_is_not_quiet_without_permission() -> None:
     """An old node, or one on which the session owns instances, gets a beat every second."""
     beats = schedule()
     beats.on_response(0.0, PLAIN)
-    assert beats.next_beat(1.0, only_follows=True) is Beat.ONE_WAY
+    assert beats.next_beat(1.0, only_follows=True) is HeartbeatKind.ONE_WAY
 
 
 def test_a_quiet_time_ends_when_the_connection_is_used() -> None:
     """A request or an instance on the connection brings back normal heartbeats at once."""
     beats = schedule()
     beats.on_response(0.0, QUIET)
-    assert beats.next_beat(1.0, only_follows=False) is Beat.REQUEST
+    assert beats.next_beat(1.0, only_follows=False) is HeartbeatKind.REQUEST
 
 
 def test_a_missing_acknowledgement_ends_the_quiet_time() -> None:
     """A quiet connection wakes when its keepalive probe is overdue, and then sends one request."""
     beats = schedule()
     beats.on_response(0.0, QUIET)
-    assert beats.next_beat(2.0, only_follows=True, last_packet_s=2.0) is Beat.NOTHING
-    assert beats.pause_s(Beat.NOTHING, 2.0, 7.0) == 0.5
-    assert beats.pause_s(Beat.NOTHING, 0.0, 7.25) == pytest.approx(0.75)
-    assert beats.pause_s(Beat.NOTHING, 0.0, 7.999) == 1.0
-    assert beats.next_beat(2.5, only_follows=True, last_packet_s=2.5) is Beat.REQUEST
+    assert beats.next_beat(2.0, only_follows=True, last_packet_s=2.0) is HeartbeatKind.NOTHING
+    assert beats.pause_s(HeartbeatKind.NOTHING, 2.0, 7.0) == 0.5
+    assert beats.pause_s(HeartbeatKind.NOTHING, 0.0, 7.25) == pytest.approx(0.75)
+    assert beats.pause_s(HeartbeatKind.NOTHING, 0.0, 7.999) == 1.0
+    assert beats.next_beat(2.5, only_follows=True, last_packet_s=2.5) is HeartbeatKind.REQUEST
     beats.on_timeout(received=False, last_packet_s=3.5)
     assert beats.is_silent
 
@@ -131,4 +136,4 @@ def test_a_probe_outlasts_an_earlier_grant() -> None:
     beats = schedule()
     beats.probe()
     beats.on_response(0.0, QUIET)
-    assert beats.next_beat(1.0, only_follows=True) is Beat.REQUEST
+    assert beats.next_beat(1.0, only_follows=True) is HeartbeatKind.REQUEST

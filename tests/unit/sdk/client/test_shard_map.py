@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.sdk.client.connecting.addresses import Address
+from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
 from ssgovern.sdk.client.connecting.shard_map import MAP_GAP, ClientMap, mask_of
-from ssgovern.sdk.client.connecting.spread import Spread
 from ssgovern.wire.pb import native_pb2
 
 HERE = Address("here", 7420)
@@ -134,7 +134,7 @@ def test_clients_spread_over_all_holders_and_each_likes_few() -> None:
     found = three_nodes()
     chosen = {1: 0, 2: 0, 3: 0}
     for number in range(300):
-        spread = Spread(number.to_bytes(16, "big"), found)
+        spread = NodeRanking(number.to_bytes(16, "big"), found)
         node = spread.holder(ShardId(0), 0.0)
         assert node == spread.holder(ShardId(1), 0.0)
         chosen[node] += 1
@@ -144,7 +144,7 @@ def test_clients_spread_over_all_holders_and_each_likes_few() -> None:
 def test_an_excluded_node_is_retried_later() -> None:
     """A failed node is skipped for a while; if all have failed, the earliest is chosen."""
     found = three_nodes()
-    spread = Spread(b"s" * 16, found)
+    spread = NodeRanking(b"s" * 16, found)
     best = spread.holder(ShardId(0), 0.0)
     spread.avoid(best, 1.0, 11.0)
     second = spread.holder(ShardId(0), 2.0)
@@ -161,7 +161,7 @@ def test_an_excluded_node_is_retried_later() -> None:
 def test_dead_or_lagging_nodes_are_chosen_last() -> None:
     """Live, in-sync nodes are preferred over all others."""
     found = three_nodes()
-    spread = Spread(b"s" * 16, found)
+    spread = NodeRanking(b"s" * 16, found)
     best = spread.holder(ShardId(0), 0.0)
     message = update(6, {0: (1, 1)}, since=5)
     del message.rows[0].in_sync[:]

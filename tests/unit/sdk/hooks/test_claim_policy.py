@@ -7,7 +7,7 @@ from support.call_cores import Ruled
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.calls.membership import cluster_key, member_key
-from ssgovern.sdk.hooks.claims import ClaimPolicy
+from ssgovern.sdk.hooks.header_trust import HeaderTrustPolicy
 
 CARRIED = {"ssg-caller": "web", "ssg-labels": "a=1", "tx_xid": "x", "traceparent": "t"}
 PRIVATE = "10.1.2.3 127.0.0.6 172.31.0.1 192.168.0.1 100.64.0.1 ::1 fd00::1 ::ffff:10.0.0.1"
@@ -17,10 +17,10 @@ PUBLIC = "203.0.113.9 172.32.0.1 100.128.0.1 101.0.0.1 2001:db8::1 ::ffff:8.8.8.
 @pytest.mark.parametrize("peer", ["", "testclient", *PRIVATE.split(), *PUBLIC.split()])
 def test_a_public_peer_names_no_caller(peer, caplog):
     """It keeps its trace and its transaction, and the service warns once."""
-    policy, is_public = ClaimPolicy(), peer in PUBLIC.split()
+    policy, is_public = HeaderTrustPolicy(), peer in PUBLIC.split()
     for _ in range(2):
-        believed = policy.believed(CARRIED, peer, {}.get, "1.1")
-        assert believed == ({"tx_xid": "x", "traceparent": "t"} if is_public else CARRIED)
+        trusted = policy.trusted(CARRIED, peer, {}.get, "1.1")
+        assert trusted == ({"tx_xid": "x", "traceparent": "t"} if is_public else CARRIED)
     assert caplog.text.count("SS_GOVERN_EDGE") == is_public
 
 
@@ -29,7 +29,7 @@ def test_a_key_fits_one_service_of_one_cluster():
     ruled, key = Ruled(), member_key(b"c" * 16, "orders")
 
     def is_member(sent):
-        return ClaimPolicy().is_member(ruled.guard, {"ssg-member": sent})
+        return HeaderTrustPolicy().is_member(ruled.guard, {"ssg-member": sent})
 
     assert not any(map(is_member, ("", key)))
     ruled.runtime.cluster_id = lambda: b"c" * 16
@@ -47,4 +47,4 @@ def test_a_misspelt_setting_is_refused(monkeypatch):
     """Otherwise the service would silently believe more than its operator meant."""
     monkeypatch.setenv("SS_GOVERN_EDGE", "ture")
     with pytest.raises(InvalidArgumentError, match="true or false"):
-        ClaimPolicy()
+        HeaderTrustPolicy()

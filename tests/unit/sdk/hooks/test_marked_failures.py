@@ -16,7 +16,7 @@ from support.call_cores import Ruled
 from ssgovern.failures import mark_failed
 from ssgovern.sdk.calls.records.counts import CallSpan
 from ssgovern.sdk.hooks import asgi_middleware, wsgi_middleware
-from ssgovern.sdk.hooks.claims import ClaimPolicy
+from ssgovern.sdk.hooks.header_trust import HeaderTrustPolicy
 from ssgovern.sdk.telemetry import messages
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
@@ -55,7 +55,7 @@ def _fastapi(core: Ruled, path: str) -> httpx.Response:
     served: Any = SimpleNamespace(
         governor=SimpleNamespace(load_guard=load_guard), name="", group=""
     )
-    served.proxies, served.claims, served.has_other_spans = None, ClaimPolicy(), False
+    served.proxies, served.claims, served.has_other_spans = None, HeaderTrustPolicy(), False
     transport = httpx.ASGITransport(lambda *call: asgi_middleware.serve(served, app, *call))
     return asyncio.run(httpx.AsyncClient(transport=transport).get(f"http://orders{path}"))
 

@@ -15,7 +15,7 @@ from support import nacos_clients, seata_clients
 from support.foreign import Served
 from support.ports import free_port
 
-from ssgovern.protocols.nacos.grpc import holdings
+from ssgovern.protocols.nacos.grpc import owned_instances
 
 VISITS = 5
 
@@ -71,7 +71,7 @@ def test_a_closed_connection_is_freed_without_the_collector(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, visit: Callable[[Served], Awaitable[None]]
 ) -> None:
     """Reference counting alone frees the state of a client that has left."""
-    monkeypatch.setattr(holdings, "GRACE_S", 0.01)
+    monkeypatch.setattr(owned_instances, "GRACE_S", 0.01)
 
     async def body(served: Served) -> None:
         # A library's first use may release an earlier test's node, which is not what is tested.

@@ -28,7 +28,7 @@ class Facts(NamedTuple):
 
 
 @dataclass(slots=True)
-class Holdings:
+class Inventory:
     """One side's data, under our names."""
 
     instances: list[SideInstance] = field(default_factory=list)
@@ -37,7 +37,7 @@ class Holdings:
 
 
 def differences(
-    title: str, old: Holdings, ours: Holdings, as_copied: Callable[[SideInstance], Instance]
+    title: str, old: Inventory, ours: Inventory, as_copied: Callable[[SideInstance], Instance]
 ) -> Iterator[Observation]:
     """Yield all differences. `as_copied` predicts how the old registry lists one of ours."""
     there, here = _by_address(old.instances), _by_address(ours.instances)

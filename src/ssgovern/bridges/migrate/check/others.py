@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ssgovern.bridges.migrate.check.comparison import lasting, show_progress
-from ssgovern.bridges.migrate.check.differences import Facts, Holdings, differences
+from ssgovern.bridges.migrate.check.differences import Facts, Inventory, differences
 from ssgovern.bridges.migrate.check.report import CheckReport, Observation, SideClient, merged
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
 from ssgovern.bridges.migrate.sides.consul import ConsulSide, consul_definition, read_consul
@@ -44,7 +44,7 @@ async def check_other(
     if cluster is None:
         return report
 
-    async def compare(read: Holdings | None = None) -> list[Observation]:
+    async def compare(read: Inventory | None = None) -> list[Observation]:
         there = read or await _read_old(side, target, CheckReport())
         here = await _read_ours(side, target, cluster)
         as_copied = _in_consul if isinstance(side, ConsulSide) else _in_eureka
@@ -56,9 +56,11 @@ async def check_other(
     return report
 
 
-async def _read_old(side: EurekaSide | ConsulSide, target: Target, report: CheckReport) -> Holdings:
-    holdings = Holdings(await side.read(NameFilter()))
-    for instance in holdings.instances:
+async def _read_old(
+    side: EurekaSide | ConsulSide, target: Target, report: CheckReport
+) -> Inventory:
+    inventory = Inventory(await side.read(NameFilter()))
+    for instance in inventory.instances:
         try:
             valid_key(target.namespace, target.group_name, instance.service)
             checked(copy_of(instance, side.title).instance)
@@ -71,17 +73,17 @@ async def _read_old(side: EurekaSide | ConsulSide, target: Target, report: Check
             check_size(item.content)
         except SsGovernError as error:
             report.add("blocker", "key", item.name, error.message, "rename or split it")
-        holdings.others["key", item.name] = Facts({"content": item.checksum})
-    return holdings
+        inventory.others["key", item.name] = Facts({"content": item.checksum})
+    return inventory
 
 
 async def _read_ours(
     side: EurekaSide | ConsulSide, target: Target, cluster: ClusterClient
-) -> Holdings:
+) -> Inventory:
     ours = OurSide(
         cluster, target.namespace, target.group_name, ttl_s=0, timeout_s=target.timeout_s
     )
-    holdings = Holdings(await ours.read(NameFilter()))
+    inventory = Inventory(await ours.read(NameFilter()))
     if isinstance(side, ConsulSide):
         centre, group = (await cluster.registry(target.namespace)).configuration, side.kv_group
 
@@ -90,19 +92,19 @@ async def _read_ours(
             found = (
                 await centre.get(item.name, group=group) if item.version.secret else item.version
             )
-            holdings.others["key", item.name] = Facts({"content": found.checksum}, _ONE_WAY)
+            inventory.others["key", item.name] = Facts({"content": found.checksum}, _ONE_WAY)
 
         items = await centre.items(group=group)
         await for_each((item for item in items if not item.name.startswith("@")), read)
-    return holdings
+    return inventory
 
 
-def _folded(holdings: Holdings) -> Holdings:
+def _folded(inventory: Inventory) -> Inventory:
     """Lower the names of services, because Eureka and Consul ignore their case."""
     instances = [
-        replace(instance, service=instance.service.lower()) for instance in holdings.instances
+        replace(instance, service=instance.service.lower()) for instance in inventory.instances
     ]
-    return replace(holdings, instances=instances)
+    return replace(inventory, instances=instances)
 
 
 def _in_eureka(ours: SideInstance) -> Instance:

@@ -19,7 +19,7 @@ import jinja2
 from jinja2 import nodes
 from jinja2.compiler import CodeGenerator, Frame
 
-from ssgovern.sdk.configuration.tree import Bare, plain
+from ssgovern.sdk.configuration.tree import PlainScalar, plain
 
 _CALLED = "()"
 _DECIMAL = re.compile(r"-?[0-9]+\.[0-9]+")
@@ -56,9 +56,13 @@ def template_value(tree: Any) -> Any:
         return [template_value(child) for child in tree]
     value = plain(tree)
     spelt: _Decimal | _Switch
-    if isinstance(tree, Bare) and type(value) is float and _DECIMAL.fullmatch(tree):
+    if isinstance(tree, PlainScalar) and type(value) is float and _DECIMAL.fullmatch(tree):
         spelt = _Decimal(value)
-    elif isinstance(tree, Bare) and type(value) is bool and tree.lower() not in ("true", "false"):
+    elif (
+        isinstance(tree, PlainScalar)
+        and type(value) is bool
+        and tree.lower() not in ("true", "false")
+    ):
         spelt = _Switch(value)
     else:
         return copy.deepcopy(value)

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.configuration.limits import CONFIG_WRITTEN_OUT_MAX
 from ssgovern.sdk.configuration.syntax import parse_documents
-from ssgovern.sdk.configuration.tree import Bare, is_null, relaxed
+from ssgovern.sdk.configuration.tree import PlainScalar, is_null, relaxed
 
 EXTENSIONS = (".properties", ".yml", ".yaml")
 """Of files that differ only in their extension, the earlier one wins."""
@@ -167,7 +167,7 @@ def _leaves(tree: Any, path: str) -> Iterator[tuple[str, Value]]:
 def _scalar(tree: Any) -> Value:
     if is_null(tree):
         return ""
-    value = _typed(tree) if isinstance(tree, Bare) else tree
+    value = _typed(tree) if isinstance(tree, PlainScalar) else tree
     if not isinstance(value, Value):
         raise InvalidArgumentError(
             "it has a YAML tag, or a list as a key, which cannot be a property: put text that"
@@ -179,7 +179,7 @@ def _scalar(tree: Any) -> Value:
     return value
 
 
-def _typed(bare: Bare) -> Value:
+def _typed(bare: PlainScalar) -> Value:
     sign, unsigned = -1 if bare[0] == "-" else 1, bare[1:] if bare[0] in "+-" else bare
     digits = unsigned.replace("_", "")
     if len(bare) <= _NUMBER_CHARS_MAX and _WHOLE.fullmatch(unsigned):

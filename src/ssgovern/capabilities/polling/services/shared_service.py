@@ -24,7 +24,7 @@ from ssgovern.model.restores import awaits_owners
 from ssgovern.model.topics import split_group
 from ssgovern.sdk.calls.membership import cluster_key
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
-from ssgovern.sdk.calls.subscriptions.pairing import RulePairing
+from ssgovern.sdk.calls.subscriptions.rule_synchronizer import RuleSynchronizer
 from ssgovern.sdk.client.following.documents import ReceivedDocument
 from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.values import Change
@@ -92,7 +92,7 @@ class SharedService(SharedCopy):
         self.trials = trials
         self.users: dict[ServiceUser, None] = {}
         self._feed = RuleFeed(context.relay, key, self._on_rules, is_in_trial=self._is_in_trial)
-        self._pairing: RulePairing | None = None
+        self._synchronizer: RuleSynchronizer | None = None
         self._view: ServiceCopy | None = None
         self._list_watches: list[Watch[ReceivedDocument]] = []
         self._rule_watches: list[Watch[ReceivedDocument]] = []
@@ -157,14 +157,14 @@ class SharedService(SharedCopy):
         return self._awaits_owners
 
     def _read(self) -> ServiceRevision:
-        feed, view, pairing = self._feed, self._view, self._pairing
+        feed, view, synchronizer = self._feed, self._view, self._synchronizer
         assert view is not None, "a loaded copy has subscribed"
-        assert pairing is not None, "a loaded copy has subscribed"
+        assert synchronizer is not None, "a loaded copy has subscribed"
         found: dict[ServiceKey, Confirmation | None] = {
             topic_view.key: None if usage is None else Confirmation(topic_view.position, usage)
             for topic_view, usage in feed.usages()
         }
-        found[self.key] = None if pairing.is_holding_back else Confirmation(view.position)
+        found[self.key] = None if synchronizer.is_holding_back else Confirmation(view.position)
         before = {} if self._revision is None else self._revision.confirmations
         confirmations = {key: now or before.get(key, UNCONFIRMED) for key, now in found.items()}
         is_settled = None not in found.values()
@@ -199,8 +199,8 @@ class SharedService(SharedCopy):
             self._wake()
             return
         self._has_only_grown &= not (change.changed or change.removed)
-        if self._pairing is not None:
-            self._pairing.step()
+        if self._synchronizer is not None:
+            self._synchronizer.step()
 
     def close(self) -> None:
         self.is_closed, self.is_loaded = True, False
@@ -220,14 +220,14 @@ class SharedService(SharedCopy):
                     self._rule_watches.append(watches.open(feed.pattern_of(owner), self))
                     opened.callback(watches.release, self._rule_watches[-1], self)
                 view = self._view = cast("ServiceCopy", watch.views[self.key])
-                pairing = RulePairing(watches, view, feed, self._on_list, view.instances)
-                self._pairing = pairing
-                opened.callback(pairing.close)
+                synchronizer = RuleSynchronizer(watches, view, feed, self._on_list, view.instances)
+                self._synchronizer = synchronizer
+                opened.callback(synchronizer.close)
                 await feed.start(math.inf)
                 await watch.settled.wait()
                 await feed.has_arrived.wait()
-                pairing.step()
-                await pairing.has_passed.wait()
+                synchronizer.step()
+                await synchronizer.has_passed.wait()
                 await self.context.min_positions.until_complete(self.covers)
                 self._running_trials = None
                 self.is_loaded = True
@@ -237,14 +237,14 @@ class SharedService(SharedCopy):
             await feed.close()
             # A node collects no cycles among old objects.
             del self._feed, self._task
-            self._pairing = None
+            self._synchronizer = None
 
     def _is_in_trial(self, name: str, trial: ConfigVersion) -> bool:
         return (name, trial.revision) in self.trials
 
     def _on_rules(self, _rules: RuleSet) -> None:
-        if self._pairing is not None:
-            self._pairing.pass_list()
+        if self._synchronizer is not None:
+            self._synchronizer.pass_list()
         self._wake()
 
     def _on_list(self, instances: tuple[Instance, ...]) -> None:

@@ -25,7 +25,7 @@ from ssgovern.errors import (
 from ssgovern.model import ServiceKey
 from ssgovern.protocols.nacos import limits
 from ssgovern.protocols.nacos.fields import Fields
-from ssgovern.protocols.nacos.grpc.holdings import NacosHoldings
+from ssgovern.protocols.nacos.grpc.owned_instances import NacosOwnedInstances
 from ssgovern.protocols.nacos.grpc.payload import Payload, read_payload, write_payload
 from ssgovern.protocols.nacos.grpc.session import NacosSession
 from ssgovern.protocols.nacos.grpc.subscriptions import NacosSubscriptions, item_fields
@@ -81,12 +81,15 @@ class GrpcRequests:
     """The request handlers of one node."""
 
     def __init__(
-        self, parts: NacosParts, holdings: NacosHoldings, subscriptions: NacosSubscriptions
+        self,
+        parts: NacosParts,
+        owned_instances: NacosOwnedInstances,
+        subscriptions: NacosSubscriptions,
     ) -> None:
         self._parts = parts
         self._context = parts.context
         self._loop = asyncio.get_running_loop()
-        self._holdings = holdings
+        self._owned_instances = owned_instances
         self._subscriptions = subscriptions
         self._handlers: dict[str, tuple[str, _Handler]] = {
             "InstanceRequest": ("InstanceResponse", _waiting(self._instance)),
@@ -239,10 +242,10 @@ class GrpcRequests:
         session, caller, body = request
         key, kind, instance = self._service(body).key, _kind_in(body), body.inner("instance")
         if kind == _REGISTER:
-            await self._holdings.replace(session, caller, key, [instance])
+            await self._owned_instances.replace(session, caller, key, [instance])
             session.client = session.client.named(key.service)
         else:
-            await self._holdings.deregister(session, caller, key, instance)
+            await self._owned_instances.deregister(session, caller, key, instance)
         return b',"type":"%b"' % kind.encode()
 
     async def _persistent(self, request: _GrpcRequest) -> bytes:
@@ -257,7 +260,7 @@ class GrpcRequests:
     async def _batch(self, request: _GrpcRequest) -> bytes:
         session, caller, body = request
         instances = body.each("instances", limits.NACOS_BATCH_MAX)
-        await self._holdings.replace(session, caller, self._service(body).key, instances)
+        await self._owned_instances.replace(session, caller, self._service(body).key, instances)
         return _members({"type": "batchRegisterInstance"})
 
     def _subscribe(self, request: _GrpcRequest) -> bytes | Later:

@@ -20,8 +20,8 @@ from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, RemoteProtocolError
 from ssgovern.protocols.nacos import limits as nacos_limits
 from ssgovern.protocols.nacos.followers import listening_client
-from ssgovern.protocols.nacos.grpc.holdings import NacosHoldings
 from ssgovern.protocols.nacos.grpc.moves import ClientMoves
+from ssgovern.protocols.nacos.grpc.owned_instances import NacosOwnedInstances
 from ssgovern.protocols.nacos.grpc.payload import Payload, read_payload
 from ssgovern.protocols.nacos.grpc.requests import GrpcRequests, Later
 from ssgovern.protocols.nacos.grpc.session import NacosSession
@@ -60,9 +60,9 @@ class GrpcPort:
 
     def __init__(self, parts: NacosParts) -> None:
         self.context = parts.context
-        self.holdings = NacosHoldings(parts)
+        self.owned_instances = NacosOwnedInstances(parts)
         self.subscriptions = NacosSubscriptions(parts)
-        self.requests = GrpcRequests(parts, self.holdings, self.subscriptions)
+        self.requests = GrpcRequests(parts, self.owned_instances, self.subscriptions)
         self.moves = ClientMoves(
             self.context, self.subscriptions.new_push("ConnectResetRequest", {})
         )
@@ -115,8 +115,8 @@ class GrpcPort:
         context = self.context
         tls = None if context.tls is None else TlsListener(context.tls.http2)
         async with context.serving_tcp(host, port, partial(GrpcConnection, self), tls) as served:
-            served.start(self.holdings.renew())
-            served.start(self.holdings.remove_lost())
+            served.start(self.owned_instances.renew())
+            served.start(self.owned_instances.remove_lost())
             served.start(self.subscriptions.push_changes())
             served.start(self._sweep())
             served.start(self._await_end_of_outage())
@@ -135,7 +135,7 @@ class GrpcPort:
         self.is_after_outage = False
 
     async def _hand_over(self, served: TcpPort) -> None:
-        self.holdings.is_stopping = True
+        self.owned_instances.is_stopping = True
         end_s = self.loop.time() + nacos_limits.NACOS_HAND_OVER_MS / 1000.0
         await self.moves.hand_over(served)
         end_s = min(end_s, self.loop.time() + nacos_limits.NACOS_PYTHON_MOVE_MS / 1000.0)
@@ -213,7 +213,7 @@ class GrpcConnection(TcpConnection):
                     del grpc.of_python[self.address]
             self.session.is_open = False
             grpc.subscriptions.on_closed(self.session)
-            grpc.holdings.on_closed(self.session)
+            grpc.owned_instances.on_closed(self.session)
             grpc.moves.on_closed(self.session)
             self.session = None
 
@@ -221,7 +221,7 @@ class GrpcConnection(TcpConnection):
         """Raise if the client has lost the right to a subscription or an instance."""
         if self.session is not None:
             self._grpc.subscriptions.check_rights(self.session)
-            self._grpc.holdings.check_rights(self.session)
+            self._grpc.owned_instances.check_rights(self.session)
 
     def close(self, reason: str = "") -> None:
         """Close the connection so that its client reconnects. Log `reason` if there is one."""

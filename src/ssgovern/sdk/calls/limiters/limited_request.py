@@ -153,15 +153,15 @@ class LimitedRequest:
 
     def _refuse(self, refusal: CallRefusal) -> None:
         self.refusal = refusal
-        self._give_back()
+        self._refund()
 
-    def _give_back(self) -> None:
+    def _refund(self) -> None:
         """Give back what the request took from its limits, because it will not be made."""
         if self.ticket is not None:
             self._end_wait()
         while self._taken:
             limit, key = self._taken.pop()
-            limit.limiter.give_back(key)
+            limit.limiter.refund(key)
 
     def _release(self, now_s: float) -> None:
         """Free the places of a request that has ended."""

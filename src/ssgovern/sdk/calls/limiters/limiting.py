@@ -70,7 +70,7 @@ class Limiter(Protocol):
         number of seconds after which to try again.
         """
 
-    def give_back(self, key: str, /) -> None:
+    def refund(self, key: str, /) -> None:
         """Undo an admission, because the call was rejected by a later rule."""
 
     def configure(self, rule: LimitRule, /) -> None:
@@ -120,7 +120,7 @@ class RateLimiter:
         full_at[key] = due_s + self._interval_s
         return Ticket(early_s, granted=True)
 
-    def give_back(self, key: str) -> None:
+    def refund(self, key: str) -> None:
         """Return the token of a call that was not made."""
         if key in self._full_at:
             self._full_at[key] -= self._interval_s
@@ -146,7 +146,7 @@ class RateLimiter:
         """Do nothing. A delayed call need not be woken: it goes on by itself after its delay."""
 
 
-class BulkheadPlaces:
+class BulkheadPermits:
     """The concurrency limit of one key, with its running and waiting calls.
 
     For an adaptive limit, it also holds the measurements of the current time window.
@@ -175,7 +175,7 @@ class Bulkhead:
     def __init__(self, rule: LimitRule, loop_lag_s: Callable[[], float]) -> None:
         self._rule = rule
         self._loop_lag_s = loop_lag_s
-        self._places: dict[str, BulkheadPlaces] = {}
+        self._places: dict[str, BulkheadPermits] = {}
         self._sweep_at = limits.LIMIT_KEYS_MAX
 
     def __repr__(self) -> str:
@@ -215,7 +215,7 @@ class Bulkhead:
         if places.queue:
             self._serve(places)
 
-    def give_back(self, key: str) -> None:
+    def refund(self, key: str) -> None:
         """Free a place whose call was never made, so there is no latency to record."""
         places = self._places[key]
         places.in_use -= 1
@@ -240,23 +240,23 @@ class Bulkhead:
             return self._rule.concurrency or 0
         return max(adaptive.least, min(adaptive.most, limit))
 
-    def _add(self, key: str, now_s: float) -> BulkheadPlaces:
+    def _add(self, key: str, now_s: float) -> BulkheadPermits:
         if len(self._places) >= self._sweep_at:
             self._places = {k: p for k, p in self._places.items() if p.in_use or p.queue}
             # The remaining keys have calls in flight and cannot be dropped. Sweep again only when
             # their number has doubled, so that not every new key causes a scan.
             self._sweep_at = max(limits.LIMIT_KEYS_MAX, 2 * len(self._places))
-        places = self._places[key] = BulkheadPlaces(self._bounded(ADAPTIVE_START), now_s)
+        places = self._places[key] = BulkheadPermits(self._bounded(ADAPTIVE_START), now_s)
         return places
 
-    def _serve(self, places: BulkheadPlaces) -> None:
+    def _serve(self, places: BulkheadPermits) -> None:
         while places.queue and places.in_use + 1 <= places.limit:
             places.in_use += 1
             places.peak = max(places.peak, places.in_use)
             places.queue.popitem(last=False)[0].settle(granted=True)
 
     def _adapt(
-        self, places: BulkheadPlaces, policy: AdaptivePolicy, now_s: float, duration_s: float
+        self, places: BulkheadPermits, policy: AdaptivePolicy, now_s: float, duration_s: float
     ) -> None:
         places.calls += 1
         if duration_s > policy.median_s:

@@ -4,7 +4,7 @@ A limit is *divided* if its rate is at least `DIVIDED_PER_S` and it has no `by`:
 share, and its calls do not wait for a node. Any other limit is *counted*: the client asks the
 primary about each call, and waits at most `QUOTA_ASK_MS`. The algorithms are in `quota/`.
 
-`take` and `give_back` may run in any thread; everything else runs on the registry's loop.
+`take` and `refund` may run in any thread; everything else runs on the registry's loop.
 Invariant: a client whose limits see no calls sends nothing and has no task.
 """
 
@@ -329,13 +329,13 @@ class SharedLimiter:
             return found.delay_s
         return Ticket(found.delay_s, granted=True) if found.delay_s else None
 
-    def give_back(self, _key: str, /) -> None:
+    def refund(self, _key: str, /) -> None:
         """Undo the admission of a call. This works only for a divided limit: if the shard's
         primary counted the call, it stays counted.
         """
         with self._shared.lock:
             if isinstance(self._state, ShareBucket):
-                self._state.give_back()
+                self._state.refund()
 
     def configure(self, rule: LimitRule, /) -> None:
         """Apply new settings. The counts are kept, unless the new rule needs another kind of state

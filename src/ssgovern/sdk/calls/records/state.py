@@ -11,7 +11,7 @@ from ssgovern.sdk.calls.target import CallTarget
 
 
 @dataclass(frozen=True, slots=True)
-class ServedPlace:
+class ServedInstance:
     """The instance id and address under which this process serves a service.
 
     The fields are empty unless the program has supplied them.

@@ -27,7 +27,7 @@ from ssgovern.sdk.calls.outside import has_own
 from ssgovern.sdk.calls.selection.probing import probe_until_closed
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.calls.subscriptions.link import RegistryLink
-from ssgovern.sdk.calls.subscriptions.pairing import RulePairing
+from ssgovern.sdk.calls.subscriptions.rule_synchronizer import RuleSynchronizer
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
 from ssgovern.sdk.client.following.watch import ShardPattern, Watch
@@ -91,7 +91,7 @@ class ServiceFollower:
         self._watch: Watch | None = None
         self._changed = asyncio.Event()
         self._shared: SharedLimits | None = None
-        self._pairing: RulePairing | None = None
+        self._synchronizer: RuleSynchronizer | None = None
         self._unmarked: ShardPattern | None = None
         """The rules of a host that has none, which must leave no file in the disk cache."""
 
@@ -154,8 +154,8 @@ class ServiceFollower:
         # another thread never sees one without the other.
         with subject.runtime.lock:
             subject.set_rules(rules, self._limiter_for)
-            if self._pairing is not None:
-                self._pairing.pass_list()
+            if self._synchronizer is not None:
+                self._synchronizer.pass_list()
         if has_own(rules):
             self._keep_on_disk(is_complete=True)
 
@@ -209,14 +209,14 @@ class ServiceFollower:
                 self._keep_off_disk(feed, watch)
         await feed.start()
         self._step()
-        if self._pairing is not None and watch.views[self.key].documents:
+        if self._synchronizer is not None and watch.views[self.key].documents:
             # The name has instances, so mark it as a service without waiting for its rules. Until
             # the rules arrive, calls should fail rather than go to an external host of the same
             # name.
             target.note_listed()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FIRST_RULES_S):
-                    await self._pairing.has_passed.wait()
+                    await self._synchronizer.has_passed.wait()
         while not watch.views[self.key].documents:
             self._set_ready()
             watch = await self._next_change(watch, target, feed)
@@ -285,20 +285,22 @@ class ServiceFollower:
     def _subscribe(self, target: CallTarget, feed: RuleFeed) -> Watch:
         watches = self._watches
         watch = self._watch = watches.open(self.key, self)
-        self._pairing = RulePairing(watches, watch.views[self.key], feed, target.set_instances)
+        self._synchronizer = RuleSynchronizer(
+            watches, watch.views[self.key], feed, target.set_instances
+        )
         return watch
 
     def _unsubscribe(self) -> None:
         watch, self._watch = self._watch, None
-        pairing, self._pairing = self._pairing, None
-        if pairing is not None:
-            pairing.close()
+        synchronizer, self._synchronizer = self._synchronizer, None
+        if synchronizer is not None:
+            synchronizer.close()
         if watch is not None:
             self._watches.release(watch, self)
 
     def _step(self) -> None:
-        if self._pairing is not None:
-            self._pairing.step()
+        if self._synchronizer is not None:
+            self._synchronizer.step()
 
     def on_change(self, _change: Change) -> None:
         """Pass the new instance list to the target. If the list needs rules that have not arrived

@@ -2,7 +2,7 @@
 
 Rules are configuration items, so trials, releases, the disk cache and acknowledgements work as for
 any item. Invariants: a version is acknowledged only after `on_rules` has received it; failures
-leave the last rules in place. The module `pairing` makes a caller apply changes of rules and of
+leave the last rules in place. `RuleSynchronizer` makes a caller apply changes of rules and of
 instances in the right order.
 """
 

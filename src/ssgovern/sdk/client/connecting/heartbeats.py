@@ -34,7 +34,7 @@ _ACKNOWLEDGEMENT_S = 0.5
 """The time allowed for the acknowledgement of a keepalive probe."""
 
 
-class Beat(Enum):
+class HeartbeatKind(Enum):
     """The kind of message that one heartbeat interval sends."""
 
     NOTHING = "nothing"
@@ -101,7 +101,9 @@ class HeartbeatSchedule:
         """Whether the node has been silent for so long that the connection must be dropped."""
         return self.silent >= SILENT_BEATS_MAX
 
-    def next_beat(self, now_s: float, *, only_follows: bool, last_packet_s: float = 0.0) -> Beat:
+    def next_beat(
+        self, now_s: float, *, only_follows: bool, last_packet_s: float = 0.0
+    ) -> HeartbeatKind:
         """Return the kind of heartbeat to send now.
 
         If the result is a request, call `on_response` or `on_timeout` before calling this again.
@@ -110,25 +112,25 @@ class HeartbeatSchedule:
             self.probe()
         if self._quiet_until_s is not None:
             if only_follows and now_s < self._quiet_until_s:
-                return Beat.NOTHING
+                return HeartbeatKind.NOTHING
             if only_follows and self._quiet_one_way_left:
                 self._quiet_one_way_left -= 1
                 self._quiet_until_s = now_s + self._quiet_s
-                return Beat.ONE_WAY
+                return HeartbeatKind.ONE_WAY
         elif self._one_way_left:
             self._one_way_left -= 1
-            return Beat.ONE_WAY
+            return HeartbeatKind.ONE_WAY
         self._one_way_left = self._beats_per_request - 1
         self._quiet_until_s = None
-        return Beat.REQUEST
+        return HeartbeatKind.REQUEST
 
-    def pause_s(self, beat: Beat, last_packet_s: float, now_s: float) -> float:
+    def pause_s(self, beat: HeartbeatKind, last_packet_s: float, now_s: float) -> float:
         """Return the time to the next beat.
 
         On a quiet connection, the pause ends early when a keepalive acknowledgement is due. It
         also ends at a multiple of the interval, so that all quiet connections share one wake-up.
         """
-        if beat is Beat.REQUEST or self._quiet_until_s is None:
+        if beat is HeartbeatKind.REQUEST or self._quiet_until_s is None:
             return self.interval_s
         overdue_s = max(self._until_overdue_s(last_packet_s), _INTERVAL_MS_MIN / 1000.0)
         # The margin keeps a timer that fires slightly early from causing an extra wake-up.

@@ -35,12 +35,12 @@ from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.client.connecting.addresses import Address
+from ssgovern.sdk.client.connecting.client_metadata import ClientMetadata
 from ssgovern.sdk.client.connecting.credentials import FILE_CHECK_S, Credential
 from ssgovern.sdk.client.connecting.forked import kept_from_children
-from ssgovern.sdk.client.connecting.heartbeats import Beat, HeartbeatSchedule
-from ssgovern.sdk.client.connecting.introduction import Introduction
+from ssgovern.sdk.client.connecting.heartbeats import HeartbeatKind, HeartbeatSchedule
 from ssgovern.sdk.client.connecting.tls import with_origin
-from ssgovern.sdk.client.following.feeds import Feeder
+from ssgovern.sdk.client.following.feeds import WatchStream
 from ssgovern.transport.channel import Channel, open_channel
 from ssgovern.transport.keepalive import since_last_packet_s, start_keepalive
 from ssgovern.transport.signal import Signal
@@ -84,7 +84,6 @@ class NodeLink:
         "beats",
         "busy_s",
         "claims_due",
-        "feeder",
         "follows",
         "leads",
         "local_host",
@@ -102,12 +101,13 @@ class NodeLink:
         "urgent",
         "used",
         "waiting",
+        "watch_stream",
         "working",
     )
 
-    def __init__(self, node_id: NodeId, feeder: Feeder) -> None:
+    def __init__(self, node_id: NodeId, watch_stream: WatchStream) -> None:
         self.node_id = node_id
-        self.feeder = feeder
+        self.watch_stream = watch_stream
         self.name = ""
         self.address: Address | None = None
         """The address at which the node last responded."""
@@ -197,8 +197,8 @@ class LinkOwner(Protocol):
     def node_at(self, address: Address) -> NodeId:
         """Return the node expected at an address, or 0 if it is unknown."""
 
-    def feeder_for(self, node_id: NodeId) -> Feeder:
-        """Create the `Feeder` for a new node. A feeder manages the subscriptions at its node."""
+    def watch_stream_for(self, node_id: NodeId) -> WatchStream:
+        """Create the `WatchStream` for a new node, which manages the subscriptions at that node."""
 
     def on_hello(self, link: NodeLink, address: Address, hello: native_pb2.HelloResponse) -> None:
         """Handle a hello response. Raises if the node must not be used."""
@@ -271,7 +271,7 @@ class NodeLinks:
         credential: Credential,
     ) -> None:
         self._hello_request = hello
-        self._introduction = Introduction(hello.client_name)
+        self._client_metadata = ClientMetadata(hello.client_name)
         self._credential = credential
         self._tls = tls
         self._runtime = runtime
@@ -298,7 +298,7 @@ class NodeLinks:
         """Return the link of a node, connected or not."""
         link = self.by_node.get(node_id)
         if link is None:
-            link = self.by_node[node_id] = NodeLink(node_id, self._owner.feeder_for(node_id))
+            link = self.by_node[node_id] = NodeLink(node_id, self._owner.watch_stream_for(node_id))
         return link
 
     def ready(self) -> list[NodeLink]:
@@ -315,10 +315,14 @@ class NodeLinks:
 
     def introduce(self, service: str, roles: str) -> None:
         """Update what the nodes list about this client, on present and later connections."""
-        if self._introduction.update(service, roles):
+        if self._client_metadata.update(service, roles):
             for link in self.by_node.values():
-                if link.open is not None and link.open.is_open and link.feeder.applied.is_wanted:
-                    link.open.send(self._introduction.frame)
+                if (
+                    link.open is not None
+                    and link.open.is_open
+                    and link.watch_stream.applied.is_wanted
+                ):
+                    link.open.send(self._client_metadata.frame)
 
     def open_channels(self) -> list[Channel]:
         """Return all connections whose hello has succeeded."""
@@ -485,7 +489,7 @@ class NodeLinks:
             if hello.wants_applied:
                 # Announce that this client reports applied positions. Do so before subscribing,
                 # because a node waits for a subscriber's reports only after this announcement.
-                channel.send(link.feeder.applied.begin() + self._introduction.frame)
+                channel.send(link.watch_stream.applied.begin() + self._client_metadata.frame)
             beats = link.beats = HeartbeatSchedule(hello, channel.local_address)
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._keep_alive(link, channel, beats))
@@ -628,12 +632,12 @@ class NodeLinks:
             only_follows = may_be_quiet and self._owner.only_follows(link)
             beat = beats.next_beat(now_s, only_follows=only_follows, last_packet_s=last_packet_s)
             due = now_s + beats.pause_s(beat, last_packet_s, now_s)
-            applied = link.feeder.applied.next_frame(now_s)
-            if beat is Beat.REQUEST:
+            applied = link.watch_stream.applied.next_frame(now_s)
+            if beat is HeartbeatKind.REQUEST:
                 body = encode(native_pb2.HeartbeatRequest(only_follows=only_follows))
                 answer = channel.send_request(MessageType.HEARTBEAT, body, due, ahead=applied)
                 await self._await_response(link, channel, beats, answer)
-            elif applied or beat is Beat.ONE_WAY:
+            elif applied or beat is HeartbeatKind.ONE_WAY:
                 # Any message counts as a heartbeat.
                 channel.send(applied or HEARTBEAT_PUSH)
             if self._is_idle(link, channel, loop.time()):

@@ -35,12 +35,12 @@ from ssgovern.sdk.client.connecting.links import (
     NodeLinks,
     decode_or_fail,
 )
+from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
 from ssgovern.sdk.client.connecting.shard_map import MAP_GAP, ClientMap, MapChange, MapGap
-from ssgovern.sdk.client.connecting.spread import Spread
-from ssgovern.sdk.client.following.feeds import Feeder
+from ssgovern.sdk.client.following.feeds import WatchStream
 from ssgovern.sdk.client.following.watches import REBALANCE_FIRST_S, REBALANCE_LAST_S, Watches
 from ssgovern.sdk.client.registering.claims import SPREAD_S, ShardClaims
-from ssgovern.sdk.client.registering.holdings import Holdings
+from ssgovern.sdk.client.registering.owned_instances import OwnedInstances
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.transport.channel import Channel
 from ssgovern.transport.tls import TlsDialler
@@ -68,7 +68,7 @@ CONNECT_WARNING_S = 0.5
 class Nodes:
     """A client's view of the cluster: the shard map and the connections to the nodes.
 
-    It implements `LinkOwner` for the connections and `FeederHost` for the watches.
+    It implements `LinkOwner` for the connections and `WatchStreamHost` for the watches.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class Nodes:
         hello: native_pb2.HelloRequest,
         *,
         runtime: Runtime,
-        holdings: Callable[[], Holdings],
+        owned_instances: Callable[[], OwnedInstances],
         watches: Watches,
         on_state: Callable[[ConnectionState], None],
         on_moved: Callable[[str, str], None],
@@ -86,7 +86,7 @@ class Nodes:
     ) -> None:
         self._addresses = tuple(addresses)
         self._runtime = runtime
-        self._holdings_of = holdings
+        self._owned_instances_of = owned_instances
         self._watches = watches
         self._on_state = on_state
         self.on_moved = on_moved
@@ -94,9 +94,9 @@ class Nodes:
         self.warns_of_waiting = True
         """False for a node's client of itself, whose address cannot be wrong."""
         self.map = ClientMap()
-        self.spread = Spread(hello.session_id, self.map, lambda: holdings().shards())
+        self.spread = NodeRanking(hello.session_id, self.map, lambda: owned_instances().shards())
         self.links = NodeLinks(hello, runtime, self, tls, credential)
-        self._claims = ShardClaims(holdings, self.map, runtime, self.want_map)
+        self._claims = ShardClaims(owned_instances, self.map, runtime, self.want_map)
         self.home: NodeLink | None = None
         """The node that supplies the map and serves requests that have no key."""
         self._refusals: dict[Address, str] = {}
@@ -253,7 +253,7 @@ class Nodes:
 
         New connections are opened after a random delay.
         """
-        for node in dict.fromkeys(map(self.map.primary_of, self._holdings_of().shards())):
+        for node in dict.fromkeys(map(self.map.primary_of, self._owned_instances_of().shards())):
             if node:
                 link = self.links.of(node)
                 self.links.ensure(link, within_s=SPREAD_S)
@@ -271,7 +271,11 @@ class Nodes:
         if not self.map.is_single:
             shard = shard_of(*key)
             link = self.links.by_node.get(self.map.primary_of(shard))
-            if link and not link.feeder.is_wanted and self._holdings_of().has_shard(shard):
+            if (
+                link
+                and not link.watch_stream.is_wanted
+                and self._owned_instances_of().has_shard(shard)
+            ):
                 # This client has an instance in the shard, so it stays connected to the primary
                 # anyway. Moving its subscriptions to the primary may save a connection to another
                 # node.
@@ -280,14 +284,14 @@ class Nodes:
             if row is not None and position.epoch < row.epoch and self._claims.on_led([shard]):
                 self._schedule_claims()
 
-    # --- LinkOwner and FeederHost ----------------------------------------------------------
+    # --- LinkOwner and WatchStreamHost ----------------------------------------------------------
 
     def is_needed(self, link: NodeLink) -> bool:
         """Return whether a connection to the node is currently needed."""
         return (
             link.waiting > 0
             or link is self._consulted
-            or link.feeder.is_wanted
+            or link.watch_stream.is_wanted
             or self._claims.holds_at(link)
             # Keep an idle connection while its node has a newer map.
             or (link.channel is not None and link.map_version > self.map.version)
@@ -315,11 +319,11 @@ class Nodes:
         there = (node.id for node in self.map.nodes.values() if node.address == address)
         return next(there, NodeId(0))
 
-    def feeder_for(self, node_id: NodeId) -> Feeder:
+    def watch_stream_for(self, node_id: NodeId) -> WatchStream:
         """Create the object that will run the client's subscriptions at a newly known node."""
-        return Feeder(node_id, self._watches, self._runtime)
+        return WatchStream(node_id, self._watches, self._runtime)
 
-    def feeder_of(self, node: NodeId) -> Feeder:
+    def watch_stream_of(self, node: NodeId) -> WatchStream:
         """Return the object that runs the client's subscriptions at a node.
 
         The caller must add a subscription (a feed) to it before yielding to the event loop.
@@ -328,11 +332,11 @@ class Nodes:
         # `ensure` may start a task that closes the link as soon as nothing needs it. That is safe
         # here: the task first runs after the caller has added its subscription.
         self.links.ensure(link)
-        return link.feeder
+        return link.watch_stream
 
     def feeding(self) -> list[NodeId]:
         """Return the nodes from which the client wants updates for its subscriptions."""
-        return [node for node, link in self.links.by_node.items() if link.feeder.is_wanted]
+        return [node for node, link in self.links.by_node.items() if link.watch_stream.is_wanted]
 
     def send_reports(self) -> None:
         """Send all nodes the applied positions that they have not been sent."""
@@ -341,7 +345,7 @@ class Nodes:
 
     def _send_reports(self, link: NodeLink) -> None:
         now_s = asyncio.get_running_loop().time()
-        if link.open is not None and (frames := link.feeder.applied.all_frames(now_s)):
+        if link.open is not None and (frames := link.watch_stream.applied.all_frames(now_s)):
             link.open.send(frames)
 
     def on_hello(self, link: NodeLink, address: Address, hello: native_pb2.HelloResponse) -> None:
@@ -391,7 +395,7 @@ class Nodes:
             self._consulted = None
         link.reason = ""
         self._faults.clear()
-        link.feeder.on_connected()
+        link.watch_stream.on_connected()
         if self._claims.due_at(link):
             link.claims_due.set()
         self.changed.set()
@@ -400,7 +404,7 @@ class Nodes:
         """Maintain subscriptions and claims for the lifetime of the connection."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._claims.run(link, channel))
-            await link.feeder.run(channel)
+            await link.watch_stream.run(channel)
 
     def on_lost(self, link: NodeLink, address: Address, cause: SsGovernError | None) -> None:
         """Replace a lost home node, move the node's subscriptions, and redial if still needed."""
@@ -412,7 +416,7 @@ class Nodes:
         if cause is not None:
             self._avoid(link)
         else:
-            self._watches.on_node_lost(link.feeder)
+            self._watches.on_node_lost(link.watch_stream)
         self._note_disconnected(address, cause)
         if self.is_needed(link):
             self.links.ensure(link)
@@ -463,11 +467,11 @@ class Nodes:
             # Wait one loop iteration before forgetting the instance. The response to its
             # registration may have just arrived, and the registering task must record the instance
             # before it can be dropped.
-            drop = self._holdings_of().drop
+            drop = self._owned_instances_of().drop
             asyncio.get_running_loop().call_soon(drop, key, removed.instance_id)
             _logger.info("%s of %s was deregistered by another client", removed.instance_id, key)
         else:
-            self._watches.on_push(link.feeder, type_, body)
+            self._watches.on_push(link.watch_stream, type_, body)
 
     def on_map_version(self, link: NodeLink, version: int) -> None:
         """Schedule a refresh if the node has a newer map, and reconsider the home node."""
@@ -492,7 +496,7 @@ class Nodes:
             link.node_id, now_s, now_s + rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
         )
         if not self._closed:
-            self._watches.on_node_lost(link.feeder)
+            self._watches.on_node_lost(link.watch_stream)
             self.want_map()
 
     # --- state and upkeep ------------------------------------------------------------------

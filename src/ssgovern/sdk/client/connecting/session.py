@@ -44,7 +44,7 @@ from ssgovern.sdk.client.connecting.nodes import Nodes
 from ssgovern.sdk.client.connecting.retries import RetrySchedule
 from ssgovern.sdk.client.connecting.shard_map import NOBODY
 from ssgovern.sdk.client.following.watches import Watches
-from ssgovern.sdk.client.registering.holdings import Holdings
+from ssgovern.sdk.client.registering.owned_instances import OwnedInstances
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.transport.channel import Channel, ConnectionLostError
 from ssgovern.transport.tls import TlsDialler
@@ -77,7 +77,7 @@ class ClientSession:
         *,
         runtime: Runtime,
         client_name: str,
-        holdings: Holdings,
+        owned_instances: OwnedInstances,
         watches: Watches,
         on_state: Callable[[ConnectionState], None],
         on_moved: Callable[[str, str], None],
@@ -89,8 +89,8 @@ class ClientSession:
         self.runtime = runtime
         self.before_call: Callable[[Message], None] | None = None
         """Set in a node's own client. It may edit a request, or raise."""
-        self._addresses_held = holdings.addresses
-        self._holdings = holdings
+        self._addresses_held = owned_instances.addresses
+        self._owned_instances = owned_instances
         secret = runtime.random_bytes(16)
         self._session_id = session_id_of(secret)
         hello = self.hello = native_pb2.HelloRequest(
@@ -109,7 +109,7 @@ class ClientSession:
             hello,
             runtime=runtime,
             # A callable, because the simulator replaces `_holdings` after construction.
-            holdings=lambda: self._holdings,
+            owned_instances=lambda: self._owned_instances,
             watches=watches,
             on_state=on_state,
             on_moved=on_moved,
@@ -124,7 +124,7 @@ class ClientSession:
 
     def __repr__(self) -> str:
         state = f"connected to {self.state.address}" if self.state.connected else "disconnected"
-        return f"<Session {self._session_id.hex()} {state} held={len(self._holdings)}>"
+        return f"<Session {self._session_id.hex()} {state} held={len(self._owned_instances)}>"
 
     @property
     def id(self) -> bytes:
@@ -144,12 +144,12 @@ class ClientSession:
     @property
     def held_instances(self) -> Collection[Instance]:
         """The instances that this session has registered."""
-        return self._holdings.instances
+        return self._owned_instances.instances
 
     def introduce(self, *, service: ServiceKey | None = None, roles: str = "") -> None:
         """Send the nodes this program's service, or its part in enforcing rules."""
         name, spread = "" if service is None else service.service, self._nodes.spread
-        if name and not self._holdings.shards():
+        if name and not self._owned_instances.shards():
             spread.service = service
         self._links.introduce(name, roles)
 

@@ -24,7 +24,7 @@ from ssgovern.wire.pb import applied_pb2
 _AGE_MS_MAX = 3_600_000
 
 
-class Applied:
+class AppliedReports:
     """The pending reports for one node."""
 
     __slots__ = ("_pending", "is_wanted")
@@ -35,7 +35,7 @@ class Applied:
         """The views that have a position to report, each with the time it was updated."""
 
     def __repr__(self) -> str:
-        return f"<Applied wanted={self.is_wanted} pending={len(self._pending)}>"
+        return f"<AppliedReports wanted={self.is_wanted} pending={len(self._pending)}>"
 
     def begin(self) -> bytes:
         """Start reporting on a new connection.

@@ -20,7 +20,7 @@ from ssgovern.model import NodeId, Pattern, ServiceKey, shard_of
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.client.connecting.shard_map import mask_of
-from ssgovern.sdk.client.following.applied import Applied
+from ssgovern.sdk.client.following.applied import AppliedReports
 from ssgovern.sdk.client.following.watch import Feed, ShardPattern
 from ssgovern.transport.channel import Channel
 from ssgovern.wire.codec import decode, encode, key_from_wire, key_to_wire, pattern_to_wire
@@ -49,7 +49,9 @@ class FeedOwner(Protocol):
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
         """Return the feed's services that are loaded, or that this client has written to."""
 
-    def on_read(self, feeder: Feeder, key: ServiceKey, answer: raw_pb2.RawGetResponse) -> None:
+    def on_read(
+        self, watch_stream: WatchStream, key: ServiceKey, answer: raw_pb2.RawGetResponse
+    ) -> None:
         """Apply a list that was fetched with a GET request."""
 
     def on_settled(self, feed: Feed) -> None:
@@ -82,7 +84,7 @@ class _PendingSubscription(NamedTuple):
     left_out: list[ServiceKey]
 
 
-class Feeder:
+class WatchStream:
     """All feeds of one node."""
 
     def __init__(self, node_id: NodeId, owner: FeedOwner, runtime: Runtime) -> None:
@@ -97,11 +99,11 @@ class Feeder:
         """The ids of interrupted subscriptions, whose responses may still have to be handled."""
         self._wakeup = asyncio.Event()
         self.is_connected = False
-        self.applied = Applied()
+        self.applied = AppliedReports()
         """The positions that this client has applied but not yet reported to the node."""
 
     def __repr__(self) -> str:
-        return f"<Feeder node={self.node_id} feeds={len(self._feeds)}>"
+        return f"<WatchStream node={self.node_id} feeds={len(self._feeds)}>"
 
     @property
     def is_wanted(self) -> bool:

@@ -22,7 +22,7 @@ from ssgovern.model import (
     ShardId,
     shard_of,
 )
-from ssgovern.sdk.client.following.applied import Applied
+from ssgovern.sdk.client.following.applied import AppliedReports
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.values import Change, TopicDocument
 from ssgovern.transport.signal import Signal
@@ -158,9 +158,9 @@ class Watch[D: TopicDocument = Instance]:
 
 
 class FeedSource(Protocol):
-    """The node that a feed is subscribed at; implemented by `feeds.Feeder`."""
+    """The node that a feed is subscribed at; implemented by `feeds.WatchStream`."""
 
-    applied: Applied
+    applied: AppliedReports
 
     node_id: NodeId
 
@@ -180,7 +180,6 @@ class Feed:
     __slots__ = (
         "awaited",
         "behind",
-        "feeder",
         "is_current",
         "is_relayed",
         "outdated",
@@ -189,11 +188,12 @@ class Feed:
         "subscription_id",
         "wanted",
         "watch",
+        "watch_stream",
     )
 
-    def __init__(self, watch: Watch[Any], feeder: FeedSource, shards: list[ShardId]) -> None:
+    def __init__(self, watch: Watch[Any], watch_stream: FeedSource, shards: list[ShardId]) -> None:
         self.watch = watch
-        self.feeder = feeder
+        self.watch_stream = watch_stream
         self.shards = dict.fromkeys(shards)
         """The shards that this feed supplies to the watch, or will supply once it has caught up."""
         self.subscription_id: int | None = None
@@ -218,7 +218,7 @@ class Feed:
     def __repr__(self) -> str:
         state = "current" if self.is_current else f"awaited={self.awaited} behind={self.behind}"
         state += f" outdated={list(self.outdated)}" if self.outdated else ""
-        return f"<Feed {self.watch.target} node={self.feeder.node_id} {state}>"
+        return f"<Feed {self.watch.target} node={self.watch_stream.node_id} {state}>"
 
     @property
     def is_settled(self) -> bool:
@@ -282,11 +282,11 @@ class Feed:
         target = self.behind.get(shard)
         if at < known and (target is None or target[0] < known):
             self.behind[shard] = known, key
-            self.feeder.lags(self)
+            self.watch_stream.lags(self)
         elif self.is_overtaken(shard, at):
             # The shard has a new epoch, so our lists may include changes that the new primary has
             # discarded. Subscribe again to get correct lists.
-            self.feeder.ask(self)
+            self.watch_stream.ask(self)
         elif target is not None and at >= target[0]:
             # All services of a shard share one sequence of revisions, so a push for any of them
             # shows that the node has caught up.
@@ -299,7 +299,7 @@ class Feed:
         """
         self.is_current = False
         self.outdated[key] = None
-        self.feeder.lags(self)
+        self.watch_stream.lags(self)
 
     def is_overtaken(self, shard: ShardId, at: LogPosition) -> bool:
         """Whether a node that was behind our view has now reached a newer epoch than the view's.

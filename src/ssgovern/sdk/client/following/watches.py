@@ -33,12 +33,11 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.runtime import Runtime
+from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
 from ssgovern.sdk.client.connecting.shard_map import NOBODY, ClientMap
-from ssgovern.sdk.client.connecting.spread import Spread
-from ssgovern.sdk.client.following.acknowledged import Acknowledged
 from ssgovern.sdk.client.following.cache import Cache, CachedList
 from ssgovern.sdk.client.following.documents import ReceivedDocument
-from ssgovern.sdk.client.following.feeds import Feeder
+from ssgovern.sdk.client.following.feeds import WatchStream
 from ssgovern.sdk.client.following.view import GAP, Gap, TopicView, view_of
 from ssgovern.sdk.client.following.watch import (
     Feed,
@@ -48,6 +47,7 @@ from ssgovern.sdk.client.following.watch import (
     Target,
     Watch,
 )
+from ssgovern.sdk.client.following.write_positions import WritePositions
 from ssgovern.sdk.client.values import Change, ConnectionState, TopicDocument
 from ssgovern.wire.codec import decode, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -77,7 +77,7 @@ HOME_WATCHES_MAX = 2_000
 """A client with more watches follows at the holders, because few others would share its topics."""
 
 
-class FeederHost(Protocol):
+class WatchStreamHost(Protocol):
     """Provides the shard map and the connections to nodes; implemented by `Nodes`."""
 
     @property
@@ -85,13 +85,11 @@ class FeederHost(Protocol):
         """The shard map."""
 
     @property
-    def spread(self) -> Spread:
+    def spread(self) -> NodeRanking:
         """Which nodes to read from."""
 
-    def feeder_of(self, node: NodeId) -> Feeder:
-        """Return the feeder (the object that holds the subscriptions at one node) for `node`, and
-        start connecting to that node if necessary.
-        """
+    def watch_stream_of(self, node: NodeId) -> WatchStream:
+        """Return the watch stream for `node`, and start connecting to that node if necessary."""
 
     def feeding(self) -> list[NodeId]:
         """Return the nodes that have a feed."""
@@ -133,7 +131,7 @@ class Watches:
         """The factory of views. Set it before the first watch opens."""
         self.watches_max: float = limits.SUBSCRIPTIONS_PER_SESSION_MAX
         """Only the client can enforce this, because each node of a cluster sees only a part."""
-        self._host: FeederHost | None = None
+        self._host: WatchStreamHost | None = None
         self._refusals: set[str] = set()
         self._refusals_until_s = 0.0
         self._watches: dict[Target, Watch[Any]] = {}
@@ -142,7 +140,7 @@ class Watches:
         self._entries: dict[ServiceKey, _Entry] = {}
         self._empty: dict[ServiceKey, float] = {}
         """Empty services, with the time each became empty; oldest first."""
-        self._acknowledged = Acknowledged()
+        self._acknowledged = WritePositions()
         self._rebalancing: asyncio.TimerHandle | None = None
         self._falling_back: asyncio.TimerHandle | None = None
         self._keeping_old: dict[ServiceKey, asyncio.TimerHandle] = {}
@@ -153,7 +151,7 @@ class Watches:
     def __repr__(self) -> str:
         return f"<Watches {len(self._watches)} services={len(self._entries)}>"
 
-    def bind(self, host: FeederHost) -> None:
+    def bind(self, host: WatchStreamHost) -> None:
         """Set the object that provides the shard map and the connections to nodes. Call once,
         before the first watch opens.
         """
@@ -265,7 +263,7 @@ class Watches:
         # A feed that was requested earlier would not report that one of these lists is now empty.
         for feed in watch.feeds() if isinstance(watch.target, Pattern) else ():
             feed.stop()
-            feed.feeder.ask(feed)
+            feed.watch_stream.ask(feed)
 
     def report_again(self, topic: ServiceKey) -> None:
         """Tell the nodes again which version of a topic this client uses, because a reader has
@@ -276,8 +274,8 @@ class Watches:
             return
         for watch in entry.watches:
             for feed in watch.feeds_of(entry.shard):
-                if feed.feeder.applied.is_wanted:
-                    feed.feeder.applied.note(entry.view, asyncio.get_running_loop().time())
+                if feed.watch_stream.applied.is_wanted:
+                    feed.watch_stream.applied.note(entry.view, asyncio.get_running_loop().time())
 
     def send_reports(self) -> None:
         """Report without waiting for a heartbeat. A node asks only once, so a reader that applies
@@ -320,7 +318,7 @@ class Watches:
 
     def _drop(self, watch: Watch[Any]) -> None:
         for feed in watch.feeds():
-            feed.feeder.remove(feed)
+            feed.watch_stream.remove(feed)
         # Feeds refer to their watch, and a node collects no cycles among old objects.
         watch.serving, watch.coming = {}, {}
         if self._watches.get(watch.target) is not watch:
@@ -392,10 +390,10 @@ class Watches:
         )
         self.rebalance_later()
 
-    def on_node_lost(self, feeder: Feeder) -> None:
+    def on_node_lost(self, watch_stream: WatchStream) -> None:
         """Mark a lost node's feeds as stale, and move them to other nodes."""
-        feeder.on_disconnected()
-        watches = dict.fromkeys(feed.watch for feed in feeder.feeds)
+        watch_stream.on_disconnected()
+        watches = dict.fromkeys(feed.watch for feed in watch_stream.feeds)
         for watch in watches:
             self._refresh(watch, self._runtime.wall_ms())
         self._place(watches)
@@ -413,7 +411,7 @@ class Watches:
         direct = [watch for watch in watches if not _is_for_home(watch, host.spread, home, now_s)]
         shards = {shard: None for watch in direct for shard in watch.shards}
         feeds = (watch.latest_feed(shard) for watch in direct for shard in watch.shards)
-        in_use = {feed.feeder.node_id: None for feed in feeds if feed is not None}
+        in_use = {feed.watch_stream.node_id: None for feed in feeds if feed is not None}
         self._place(watches, host.spread.improve(shards, in_use, now_s))
         if host.spread.avoids_any(now_s):
             self.rebalance_later()
@@ -427,7 +425,7 @@ class Watches:
             pause_s = self._runtime.rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
             self._rebalancing = asyncio.get_running_loop().call_later(pause_s, self.rebalance)
 
-    def _home(self, spread: Spread, now_s: float) -> NodeId:
+    def _home(self, spread: NodeRanking, now_s: float) -> NodeId:
         return spread.home(now_s) if len(self._watches) <= HOME_WATCHES_MAX else NOBODY
 
     def _place(self, watches: Iterable[Watch[Any]], only: Collection[NodeId] | None = None) -> None:
@@ -446,7 +444,7 @@ class Watches:
             feed = watch.latest_feed(shard)
             if feed is None or not feed.wanted:
                 return False
-            node = feed.feeder.node_id
+            node = feed.watch_stream.node_id
             if spread.is_good(shard, node, now_s):
                 feed.is_relayed = False
             elif not (feed.is_relayed and spread.is_usable(node, now_s)):
@@ -460,7 +458,9 @@ class Watches:
         for watch in [candidate for candidate in watches if candidate.error is None]:
             lacking = [shard for shard in watch.shards if not may_stay(watch, shard)]
             if lacking and _is_for_home(watch, spread, home, now_s):
-                self._move_home(watch, host.feeder_of(home), spread.relays(home, lacking[0], now_s))
+                self._move_home(
+                    watch, host.watch_stream_of(home), spread.relays(home, lacking[0], now_s)
+                )
             else:
                 unplaced += ((watch, shard) for shard in lacking)
         if not unplaced:
@@ -470,34 +470,34 @@ class Watches:
         moves: dict[tuple[Watch[Any], NodeId], list[ShardId]] = {}
         for watch, shard in unplaced:
             node, feed = assigned[shard], watch.latest_feed(shard)
-            if node and (feed is None or feed.feeder.node_id != node):
+            if node and (feed is None or feed.watch_stream.node_id != node):
                 moves.setdefault((watch, node), []).append(shard)
         for (watch, node), moved in moves.items():
-            self._move(watch, host.feeder_of(node), moved)
+            self._move(watch, host.watch_stream_of(node), moved)
 
-    def _move_home(self, watch: Watch[Any], feeder: Feeder, is_relayed: bool) -> None:
+    def _move_home(self, watch: Watch[Any], watch_stream: WatchStream, is_relayed: bool) -> None:
         """Follow a watch at the home. Its feed may be there already, if the shard has left."""
         [shard] = watch.shards
         feed = watch.latest_feed(shard)
-        if feed is None or feed.feeder is not feeder:
-            self._move(watch, feeder, [shard])
+        if feed is None or feed.watch_stream is not watch_stream:
+            self._move(watch, watch_stream, [shard])
             feed = watch.latest_feed(shard)
         assert feed is not None, "`_move` leaves a feed at that node"
         if is_relayed and not feed.is_relayed:
             feed.is_relayed = True
-            feeder.ask(feed)
+            watch_stream.ask(feed)
 
-    def _move(self, watch: Watch[Any], feeder: Feeder, shards: list[ShardId]) -> None:
+    def _move(self, watch: Watch[Any], watch_stream: WatchStream, shards: list[ShardId]) -> None:
         moved: list[ShardId] = []
         for shard in shards:
             self._relieve(watch.coming.pop(shard, None), shard)
             serving = watch.serving.get(shard)
-            if serving is None or serving.feeder is not feeder:
+            if serving is None or serving.watch_stream is not watch_stream:
                 moved.append(shard)
         if moved:
-            feed = Feed(watch, feeder, moved)
+            feed = Feed(watch, watch_stream, moved)
             watch.coming.update(dict.fromkeys(moved, feed))
-            feeder.add(feed)
+            watch_stream.add(feed)
         self._narrow(watch)
 
     def _relieve(self, feed: Feed | None, shard: ShardId) -> None:
@@ -505,7 +505,7 @@ class Watches:
         if feed is not None:
             feed.shards.pop(shard, None)
             if not feed.shards:
-                feed.feeder.remove(feed)
+                feed.watch_stream.remove(feed)
 
     def _narrow(self, watch: Watch[Any]) -> None:
         """Recheck a watch's feeds after shards were taken away from them. A feed that was waiting
@@ -555,12 +555,12 @@ class Watches:
         if feed.is_relayed and feed.wanted:
             self._leave_home(self._host.spread, feed, error)
 
-    def _leave_home(self, spread: Spread, feed: Feed, error: SsGovernError) -> None:
+    def _leave_home(self, spread: NodeRanking, feed: Feed, error: SsGovernError) -> None:
         loop, rng, watch = asyncio.get_running_loop(), self._runtime.rng, feed.watch
         pause_s = rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
         until_s = math.inf if "crowded" in error.fields else loop.time() + pause_s
         shard = watch.shards[0] if error.code is ErrorCode.SHARD_UNAVAILABLE else None
-        spread.on_refused(feed.feeder.node_id, shard, until_s)
+        spread.on_refused(feed.watch_stream.node_id, shard, until_s)
         feed.is_relayed = False
         self.rebalance_later()
         if spread.home(loop.time()) or not watch.is_loaded:
@@ -617,7 +617,7 @@ class Watches:
         if host is None:
             return False
         watch = feed.watch
-        watch.refused_by[feed.feeder.node_id] = None
+        watch.refused_by[feed.watch_stream.node_id] = None
         now_s = asyncio.get_running_loop().time()
         wanted: dict[NodeId, list[ShardId]] = {}
         for shard in feed.shards:
@@ -636,7 +636,7 @@ class Watches:
                     del relied_on[shard]
             self._relieve(feed, shard)
         for node, shards in wanted.items():
-            self._move(watch, host.feeder_of(node), shards)
+            self._move(watch, host.watch_stream_of(node), shards)
         return True
 
     def on_rejected_everywhere(self, error: SsGovernError) -> None:
@@ -645,7 +645,9 @@ class Watches:
             self._drop(watch)
             watch.fail(error)
 
-    def on_read(self, feeder: FeedSource, key: ServiceKey, answer: raw_pb2.RawGetResponse) -> None:
+    def on_read(
+        self, watch_stream: FeedSource, key: ServiceKey, answer: raw_pb2.RawGetResponse
+    ) -> None:
         """Apply a list that was fetched with a GET request."""
         position = LogPosition(answer.epoch, answer.revision)
         entry = self._wanted(key_to_wire(key))
@@ -654,7 +656,7 @@ class Watches:
             outcome = entry.view.on_snapshot(position, instances)
             if answer.HasField("companions"):
                 _note_companions(entry.view, position, answer.companions)
-            self._after_update(feeder, entry, outcome, position)
+            self._after_update(watch_stream, entry, outcome, position)
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
         """Return the feed's services that are loaded, or that this client has written to."""
@@ -691,18 +693,18 @@ class Watches:
 
     # --- pushes ----------------------------------------------------------------------------
 
-    def on_push(self, feeder: Feeder, type_: int, body: bytes) -> None:
+    def on_push(self, watch_stream: WatchStream, type_: int, body: bytes) -> None:
         """Apply a push from a node. Unknown message types are ignored."""
         if type_ == MessageType.DELTA:
-            self._on_delta(feeder, decode(raw_pb2.RawDelta, body))
+            self._on_delta(watch_stream, decode(raw_pb2.RawDelta, body))
         elif type_ == MessageType.SNAPSHOT:
-            self._on_snapshot(feeder, decode(raw_pb2.RawSnapshot, body))
+            self._on_snapshot(watch_stream, decode(raw_pb2.RawSnapshot, body))
         elif type_ == MessageType.CURRENT:
-            self._on_current(feeder, decode(native_pb2.Current, body))
+            self._on_current(watch_stream, decode(native_pb2.Current, body))
         elif type_ == MessageType.INTERRUPTED:
-            feeder.interrupt(decode(native_pb2.Interrupted, body).subscription_ids)
+            watch_stream.interrupt(decode(native_pb2.Interrupted, body).subscription_ids)
 
-    def _on_snapshot(self, feeder: Feeder, push: raw_pb2.RawSnapshot) -> None:
+    def _on_snapshot(self, watch_stream: WatchStream, push: raw_pb2.RawSnapshot) -> None:
         entry = self._wanted(push.service)
         if entry is not None:
             position = LogPosition(push.epoch, push.revision)
@@ -710,17 +712,17 @@ class Watches:
             outcome = entry.view.on_snapshot(position, instances)
             if push.HasField("companions"):
                 _note_companions(entry.view, position, push.companions)
-            self._after_update(feeder, entry, outcome, position)
+            self._after_update(watch_stream, entry, outcome, position)
 
-    def _on_delta(self, feeder: Feeder, push: raw_pb2.RawDelta) -> None:
+    def _on_delta(self, watch_stream: WatchStream, push: raw_pb2.RawDelta) -> None:
         entry = self._wanted(push.service)
         if entry is None:
             return
         position = LogPosition(push.epoch, push.revision)
-        waiting = _waiting_for(feeder, entry)
+        waiting = _waiting_for(watch_stream, entry)
         if waiting and (overtaken := [f for f in waiting if f.is_overtaken(entry.shard, position)]):
             for feed in overtaken:
-                feeder.ask(feed)
+                watch_stream.ask(feed)
             return
         # For speed, copy the protobuf containers to lists by slicing them. A loop directly over
         # such a container ends with an internal IndexError, which is slow.
@@ -728,13 +730,13 @@ class Watches:
         outcome = entry.view.on_delta(push.since, position, upserted, push.removed[:])
         if push.HasField("companions"):
             _note_companions(entry.view, position, push.companions)
-        self._after_update(feeder, entry, outcome, position)
+        self._after_update(watch_stream, entry, outcome, position)
 
-    def _on_current(self, feeder: Feeder, push: native_pb2.Current) -> None:
+    def _on_current(self, watch_stream: WatchStream, push: native_pb2.Current) -> None:
         entry = self._wanted(push.service)
         if entry is not None:
             position = LogPosition(push.epoch, push.revision)
-            self._after_update(feeder, entry, entry.view.on_current(position), position)
+            self._after_update(watch_stream, entry, entry.view.on_current(position), position)
 
     def _wanted(self, wire_key: model_pb2.ServiceKey) -> _Entry | None:
         key = key_from_wire(wire_key)
@@ -746,18 +748,18 @@ class Watches:
 
     def _after_update(
         self,
-        feeder: FeedSource,
+        watch_stream: FeedSource,
         entry: _Entry,
         outcome: Change[Any] | Gap | None,
         position: LogPosition,
     ) -> None:
         view = entry.view
-        if feeder.applied.is_wanted:
-            feeder.applied.note(view, asyncio.get_running_loop().time())
+        if watch_stream.applied.is_wanted:
+            watch_stream.applied.note(view, asyncio.get_running_loop().time())
         if outcome is GAP:
             self._repair(entry)
         elif not view.has_gap:
-            for feed in _waiting_for(feeder, entry):
+            for feed in _waiting_for(watch_stream, entry):
                 acknowledged = self._acknowledged.of(view.key)
                 feed.on_received(view.key, entry.shard, position, view.position, acknowledged)
                 if feed.is_settled:
@@ -820,11 +822,11 @@ class Watches:
         for watch in entry.watches:
             for feed in watch.feeds_of(entry.shard):
                 feed.stop()
-                feed.feeder.ask(feed)
+                feed.watch_stream.ask(feed)
             watch.became_stale(now_ms)
 
 
-def _is_for_home(watch: Watch[Any], spread: Spread, home: NodeId, now_s: float) -> bool:
+def _is_for_home(watch: Watch[Any], spread: NodeRanking, home: NodeId, now_s: float) -> bool:
     if not (home and watch.is_relayable):
         return False
     shard = watch.shards[0]
@@ -839,12 +841,12 @@ def _note_companions(view: TopicView[Any], at: LogPosition, sent: native_pb2.Com
     view.on_companions(at, ((companion.name, companion.revision) for companion in sent.topics))
 
 
-def _waiting_for(feeder: FeedSource, entry: _Entry) -> list[Feed]:
+def _waiting_for(watch_stream: FeedSource, entry: _Entry) -> list[Feed]:
     """Return the service's feeds on this node that are not current yet."""
     shard = entry.shard
     return [
         feed
         for watch in entry.watches
         for feed in (watch.serving.get(shard), watch.coming.get(shard))
-        if feed is not None and feed.feeder is feeder and not feed.is_current
+        if feed is not None and feed.watch_stream is watch_stream and not feed.is_current
     ]

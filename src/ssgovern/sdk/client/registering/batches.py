@@ -2,7 +2,7 @@
 
 The caller has already validated the instances. Invariants: each instance gets one outcome, in the
 caller's order. A rejected instance does not affect the others. An acknowledged instance is added to
-the holdings, the client's record of what it has registered.
+`OwnedInstances`, the client's record of what it has registered.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from ssgovern.errors import (
 from ssgovern.model import Instance, NodeId, ServiceKey, ShardId, shard_of
 from ssgovern.sdk.client.connecting.session import ClientSession
 from ssgovern.sdk.client.registering.checking import refused_checks
-from ssgovern.sdk.client.registering.holdings import Holdings, in_batches, registration
+from ssgovern.sdk.client.registering.owned_instances import OwnedInstances, in_batches, registration
 from ssgovern.wire.codec import error_from_message
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -33,9 +33,9 @@ Outcome = int | SsGovernError
 class BatchRegistration:
     """Sends and retries the batches of one call of `register` or `register_all`."""
 
-    def __init__(self, session: ClientSession, holdings: Holdings) -> None:
+    def __init__(self, session: ClientSession, owned_instances: OwnedInstances) -> None:
         self._session = session
-        self._holdings = holdings
+        self._owned_instances = owned_instances
         self._by_shard = False
         """Whether to send a separate batch for each shard, instead of one for each node.
 
@@ -123,7 +123,7 @@ class BatchRegistration:
                     outcomes[index] = outcome
                 else:
                     outcomes[index] = outcome.revision
-                    self._holdings.hold(*wanted[index])
+                    self._owned_instances.hold(*wanted[index])
                     key = wanted[index][0]
                     self._session.on_acknowledged(key, outcome.epoch, outcome.revision)
 

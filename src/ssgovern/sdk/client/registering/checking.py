@@ -19,7 +19,7 @@ from ssgovern.model.health import (
 from ssgovern.model.hosts import Address, address_in, without_brackets
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.connecting.session import ClientSession
-from ssgovern.sdk.client.registering.holdings import Holdings, registration
+from ssgovern.sdk.client.registering.owned_instances import OwnedInstances, registration
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -97,17 +97,21 @@ def _host_names(instance: Instance) -> tuple[str, ...]:
 
 
 def hold_report(
-    holdings: Holdings, key: ServiceKey, instance_id: str, check_id: str, state: CheckState
+    owned_instances: OwnedInstances,
+    key: ServiceKey,
+    instance_id: str,
+    check_id: str,
+    state: CheckState,
 ) -> Instance | None:
     """Remember a reported state, so that a restored registration starts with it.
 
     Return the held instance, or None if this client holds no instance with such a TTL check.
     """
-    held = holdings.held(key, instance_id)
+    held = owned_instances.held(key, instance_id)
     for index, check in enumerate(() if held is None else held.checks):
         if held is not None and check.id == check_id and check.kind is CheckKind.TTL:
             checks = (*held.checks[:index], replace(check, state=state), *held.checks[index + 1 :])
             held = replace(held, checks=checks)
-            holdings.hold(key, held)
+            owned_instances.hold(key, held)
             return held
     return None

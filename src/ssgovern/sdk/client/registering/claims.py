@@ -24,7 +24,7 @@ from ssgovern.runtime import Runtime
 from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.client.connecting.links import NodeLink, decode_or_fail
 from ssgovern.sdk.client.connecting.shard_map import ClientMap
-from ssgovern.sdk.client.registering.holdings import Holdings, in_batches
+from ssgovern.sdk.client.registering.owned_instances import OwnedInstances, in_batches
 from ssgovern.transport.channel import Channel, ConnectionLostError
 from ssgovern.wire.codec import encode, error_from_message, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -69,12 +69,12 @@ class ShardClaims:
 
     def __init__(
         self,
-        holdings: Callable[[], Holdings],
+        owned_instances: Callable[[], OwnedInstances],
         shard_map: ClientMap,
         runtime: Runtime,
         want_map: Callable[[], None],
     ) -> None:
-        self._holdings_of = holdings
+        self._owned_instances_of = owned_instances
         self._map = shard_map
         self._runtime = runtime
         self._want_map = want_map
@@ -95,12 +95,12 @@ class ShardClaims:
         return f"<ShardClaims due={list(self._due)}>"
 
     @property
-    def _holdings(self) -> Holdings:
-        return self._holdings_of()
+    def _owned_instances(self) -> OwnedInstances:
+        return self._owned_instances_of()
 
     def on_led(self, shards: Iterable[ShardId]) -> bool:
         """Record that shards changed primary or epoch; return whether any shard needs a claim."""
-        found = [shard for shard in shards if self._holdings.has_shard(shard)]
+        found = [shard for shard in shards if self._owned_instances.has_shard(shard)]
         if not self._map.is_single:
             self._make_due(found)
         return bool(self._due)
@@ -116,7 +116,7 @@ class ShardClaims:
         """Return whether the node of `link` is the primary of any shard in which this client has
         instances.
         """
-        shards = self._holdings.shards()
+        shards = self._owned_instances.shards()
         if self._map.is_single:
             return bool(shards) and (link.node_id in self._map.nodes or not self._map.nodes)
         return any(self._map.primary_of(shard) == link.node_id for shard in shards)
@@ -125,7 +125,7 @@ class ShardClaims:
 
     async def restore(self, link: NodeLink, channel: Channel, *, resumed: bool) -> None:
         """Restore the session's instances on a node, before other requests are sent to it."""
-        shards = list(self._holdings.shards())
+        shards = list(self._owned_instances.shards())
         if self._map.is_single:
             if link.unsure:
                 same_cluster = self._map.cluster_id == self._restored_in
@@ -141,7 +141,7 @@ class ShardClaims:
     async def _restore_shards(
         self, link: NodeLink, channel: Channel, shards: list[ShardId], *, claim_first: bool
     ) -> None:
-        held = self._holdings.ids_in(shards)
+        held = self._owned_instances.ids_in(shards)
         if held:
             _logger.info(
                 "%s did not know this session: registering %d instances again", link.name, len(held)
@@ -193,7 +193,7 @@ class ShardClaims:
         """
         due = {shard: self._due.get(shard) for shard in shards}
         try:
-            for claimed in _in_claims(self._holdings.ids_in(shards)):
+            for claimed in _in_claims(self._owned_instances.ids_in(shards)):
                 await self._claim_batch(channel, claimed)
         except ConnectionLostError:
             raise
@@ -273,16 +273,18 @@ class ShardClaims:
         again: dict[Held, None] = {}
         sent: dict[Held, Instance] = {}
         # Encode lazily, batch by batch, so that many instances do not delay heartbeats.
-        for batch in in_batches(self._holdings.registrations(held, sent)):
+        for batch in in_batches(self._owned_instances.registrations(held, sent)):
             # Skip instances that the caller has deregistered in the meantime.
-            wanted = [item for item in batch if self._holdings.held(*_held(item)) is not None]
+            wanted = [
+                item for item in batch if self._owned_instances.held(*_held(item)) is not None
+            ]
             if wanted:
                 again.update(dict.fromkeys(await self._register_batch(channel, wanted)))
             for instance_key in map(_held, wanted):
                 # If the application changed the instance while our request was in flight, the
                 # request may have overwritten that change. Register the instance again with its new
                 # value.
-                if self._holdings.held(*instance_key) not in (None, sent[instance_key]):
+                if self._owned_instances.held(*instance_key) not in (None, sent[instance_key]):
                     again[instance_key] = None
         return list(again)
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from ssgovern.errors import NotOwnerError
 from ssgovern.model.session import SESSION_SECRET_BYTES
-from ssgovern.sdk.client.registering.holdings import registration
+from ssgovern.sdk.client.registering.owned_instances import registration
 from ssgovern.sdk.client.registering.registrar import LeaseGrant
 from ssgovern.sdk.client.registering.registration import Registration
 from ssgovern.sdk.client.registry import Registry

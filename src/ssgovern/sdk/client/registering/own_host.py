@@ -19,7 +19,7 @@ from ssgovern.model.hosts import is_loopback
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.client.connecting.shard_map import ClientMap
-from ssgovern.sdk.client.registering.holdings import Holdings
+from ssgovern.sdk.client.registering.owned_instances import OwnedInstances
 from ssgovern.sdk.client.registering.registration import Registration
 
 _logger = logging.getLogger("ssgovern.client")
@@ -35,9 +35,13 @@ class OwnHost:
     """Tracks the registrations that must move when the client's local address changes."""
 
     def __init__(
-        self, holdings: Holdings, runtime: Runtime, register: Register, deregister: Deregister
+        self,
+        owned_instances: OwnedInstances,
+        runtime: Runtime,
+        register: Register,
+        deregister: Deregister,
     ) -> None:
-        self._holdings = holdings
+        self._owned_instances = owned_instances
         self._runtime = runtime
         self._register = register
         self._deregister = deregister
@@ -116,7 +120,7 @@ class OwnHost:
 
     async def _move(self, key: ServiceKey, name: str) -> None:
         registration = self._following.get((key, name))
-        held = self._holdings.held(key, name)
+        held = self._owned_instances.held(key, name)
         if registration is None or held is None or held.host != registration.instance.host:
             # Meanwhile the instance was removed or registered anew, by this client or another.
             self.forget(key, name)

@@ -40,7 +40,7 @@ from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.connecting.session import ClientSession
 from ssgovern.sdk.client.operating.subscribers import Release
 from ssgovern.sdk.client.registering.checking import valid_checks
-from ssgovern.sdk.client.registering.holdings import registration
+from ssgovern.sdk.client.registering.owned_instances import registration
 
 _logger = logging.getLogger("ssgovern.client")
 

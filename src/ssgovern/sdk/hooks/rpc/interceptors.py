@@ -16,8 +16,8 @@ from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.limiters.waiting import wait, wait_blocking
 from ssgovern.sdk.calls.records.counts import CLOSED_STATUS
-from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.facts import LazyFacts, joined
+from ssgovern.sdk.hooks.header_trust import HeaderTrustPolicy
 from ssgovern.sdk.hooks.rpc.statuses import code_of, status_of
 
 _NO_DEADLINE_S = 1e8
@@ -52,7 +52,9 @@ class _IncomingRpc(LazyFacts):
 class _RpcGate:
     """Wraps handlers of every style: functions, generators, and their asynchronous forms."""
 
-    def __init__(self, governor: Governor, service: str, group: str, claims: ClaimPolicy) -> None:
+    def __init__(
+        self, governor: Governor, service: str, group: str, claims: HeaderTrustPolicy
+    ) -> None:
         self._claims = claims
         self._governor = governor
         self._service = service
@@ -142,7 +144,7 @@ class _RpcGate:
         request = _IncomingRpc(path, context)
         carried = {key: request.header(key) or "" for key, _ in request.metadata if key in CARRIED}
         if carried and not self._claims.is_member(guard, carried):
-            carried = self._claims.believed(carried, request.ip, request.header, "2")
+            carried = self._claims.trusted(carried, request.ip, request.header, "2")
         left_s = context.time_remaining()
         if left_s is not None and left_s < _NO_DEADLINE_S:
             carried.setdefault("ssg-timeout", str(max(0, int(left_s * 1000))))

@@ -102,7 +102,7 @@ class ShareBucket:
         self._tokens -= 1.0
         return decision
 
-    def give_back(self) -> None:
+    def refund(self) -> None:
         """Undo an admission, because another rule rejected the call."""
         self._tokens = min(self._tokens + 1.0, self._capacity)
         self._calls = max(0, self._calls - 1)

@@ -10,7 +10,7 @@ from collections import defaultdict
 from dataclasses import replace
 from typing import NamedTuple
 
-from ssgovern.bridges.migrate.check.differences import Facts, Holdings, differences
+from ssgovern.bridges.migrate.check.differences import Facts, Inventory, differences
 from ssgovern.bridges.migrate.check.report import Observation
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of, is_portless, metadata_for_export
 from ssgovern.bridges.migrate.nacos import namespaces, records, translation
@@ -109,7 +109,7 @@ async def find_differences(
         shared["item", shown(key)] = _of_item(nacos.items[theirs])
     places: defaultdict[Observation, list[str]] = defaultdict(list)
     for server, listed in nacos.servers:
-        old, services = Holdings([], dict(shared)), {service.key: service for service in listed}
+        old, services = Inventory([], dict(shared)), {service.key: service for service in listed}
         for key, theirs in our_keys(services, names)[0].items():
             _, hosts, detail = services[theirs]
             old.instances += [
@@ -135,8 +135,8 @@ def _as_copied(ours: SideInstance) -> Instance:
     return replace(ours.instance, zone="" if zone == "DEFAULT" else zone, metadata=metadata)
 
 
-async def _read_ours(nacos: NacosSnapshot, cluster: ClusterClient, names: NacosNames) -> Holdings:
-    ours, items = Holdings(), OurItems(cluster, names, "")
+async def _read_ours(nacos: NacosSnapshot, cluster: ClusterClient, names: NacosNames) -> Inventory:
+    ours, items = Inventory(), OurItems(cluster, names, "")
 
     async def read_service(key: ServiceKey) -> None:
         found = await (await cluster.registry(key.namespace)).get(key.service, group=key.group)

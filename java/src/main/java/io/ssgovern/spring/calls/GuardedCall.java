@@ -166,7 +166,7 @@ public final class GuardedCall {
   /** Refuses a call of which no attempt has been made. */
   synchronized void refuse(Refusal reason) {
     refusal = reason;
-    giveBack();
+    refund();
   }
 
   /** A breaker waits longer than the call may take, so that it counts a probe that times out. */
@@ -337,13 +337,13 @@ public final class GuardedCall {
     return isGranted;
   }
 
-  private void giveBack() {
+  private void refund() {
     if (ticket != null) {
       endWait();
     }
     for (int index = taken.length - 1; index >= 0; index--) {
       if (taken[index] != null) {
-        plan.limits.get(index).limiter.giveBack(taken[index]);
+        plan.limits.get(index).limiter.refund(taken[index]);
         taken[index] = null;
       }
     }

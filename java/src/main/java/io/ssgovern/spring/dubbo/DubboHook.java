@@ -12,7 +12,7 @@ import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.registry.Shutdown;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Rules;
-import io.ssgovern.spring.servers.ClaimPolicy;
+import io.ssgovern.spring.servers.HeaderTrustPolicy;
 import io.ssgovern.spring.servers.IncomingRequest;
 import io.ssgovern.spring.servers.ServerHook;
 import io.ssgovern.spring.threads.CallContextHolder;
@@ -53,7 +53,7 @@ public final class DubboHook extends ServerHook
 
   private final ApplicationContext context;
   private final Follower follower;
-  private final ClaimPolicy claims;
+  private final HeaderTrustPolicy claims;
   private final AtomicInteger running = new AtomicInteger();
   private volatile boolean hasServed;
 
@@ -66,7 +66,7 @@ public final class DubboHook extends ServerHook
       Registrar registrar,
       SsGovernProperties settings) {
     super(follower, registrar);
-    claims = new ClaimPolicy(follower, settings);
+    claims = new HeaderTrustPolicy(follower, settings);
     this.context = context;
     this.follower = follower;
     follower.features.add("dubbo-lanes");

@@ -60,7 +60,7 @@ public final class Bulkhead implements Limiter {
   }
 
   @Override
-  public synchronized void giveBack(String key) {
+  public synchronized void refund(String key) {
     Places places = byKey.get(key);
     places.inUse--;
     serve(places);

@@ -13,7 +13,7 @@ public interface Limiter {
   }
 
   /** Undoes an admission, because the call is not made. */
-  void giveBack(String key);
+  void refund(String key);
 
   /** Notes that an admitted call has ended. */
   default void release(String key, double nowS, double durationS) {}

@@ -55,7 +55,7 @@ public final class RateLimiter implements Limiter {
   }
 
   @Override
-  public void giveBack(String key) {
+  public void refund(String key) {
     double intervalS = pace.intervalS;
     change(counter(key), dueS -> dueS - intervalS);
   }

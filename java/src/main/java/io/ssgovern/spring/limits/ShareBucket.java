@@ -74,7 +74,7 @@ final class ShareBucket {
     return ticket;
   }
 
-  void giveBack() {
+  void refund() {
     tokens = Math.min(tokens + 1, capacity());
     calls = Math.max(0, calls - 1);
   }

@@ -109,10 +109,10 @@ public final class SharedLimits {
 
     /** A call that the primary has counted stays counted. */
     @Override
-    public void giveBack(String key) {
+    public void refund(String key) {
       synchronized (SharedLimits.this) {
         if (share != null) {
-          share.giveBack();
+          share.refund();
         }
       }
     }

@@ -20,9 +20,9 @@ import org.springframework.web.filter.OncePerRequestFilter;
 /** Removes an outside user's lane and caller before a tracing library can pass them on. */
 @Order(Ordered.HIGHEST_PRECEDENCE)
 final class ClaimFilter extends OncePerRequestFilter {
-  private final ClaimPolicy claims;
+  private final HeaderTrustPolicy claims;
 
-  ClaimFilter(ClaimPolicy claims) {
+  ClaimFilter(HeaderTrustPolicy claims) {
     this.claims = claims;
   }
 

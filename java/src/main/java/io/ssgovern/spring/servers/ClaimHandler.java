@@ -28,9 +28,9 @@ final class ClaimHandler implements HttpHandlerDecoratorFactory {
           ? ClassUtils.getMethodIfAvailable(ClassUtils.resolveClassName(NETTY, null), "version")
           : null;
 
-  private final ClaimPolicy claims;
+  private final HeaderTrustPolicy claims;
 
-  ClaimHandler(ClaimPolicy claims) {
+  ClaimHandler(HeaderTrustPolicy claims) {
     this.claims = claims;
   }
 

@@ -20,9 +20,9 @@ import org.springframework.core.annotation.Order;
 /** Removes an outside user's lane and caller under Spring 5, which has no Web MVC gateway. */
 @Order(Ordered.HIGHEST_PRECEDENCE)
 final class JavaxClaimFilter implements Filter {
-  private final ClaimPolicy claims;
+  private final HeaderTrustPolicy claims;
 
-  JavaxClaimFilter(ClaimPolicy claims) {
+  JavaxClaimFilter(HeaderTrustPolicy claims) {
     this.claims = claims;
   }
 

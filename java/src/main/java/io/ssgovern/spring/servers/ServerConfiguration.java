@@ -84,7 +84,7 @@ public class ServerConfiguration {
 
     @Bean
     ClaimFilter ssGovernClaimFilter(Follower follower, SsGovernProperties settings) {
-      return new ClaimFilter(new ClaimPolicy(follower, settings));
+      return new ClaimFilter(new HeaderTrustPolicy(follower, settings));
     }
   }
 
@@ -104,7 +104,7 @@ public class ServerConfiguration {
 
     @Bean
     JavaxClaimFilter ssGovernJavaxClaimFilter(Follower follower, SsGovernProperties settings) {
-      return new JavaxClaimFilter(new ClaimPolicy(follower, settings));
+      return new JavaxClaimFilter(new HeaderTrustPolicy(follower, settings));
     }
   }
 
@@ -129,7 +129,7 @@ public class ServerConfiguration {
 
     @Bean
     ClaimHandler ssGovernClaimHandler(Follower follower, SsGovernProperties settings) {
-      return new ClaimHandler(new ClaimPolicy(follower, settings));
+      return new ClaimHandler(new HeaderTrustPolicy(follower, settings));
     }
   }
 }

@@ -9,7 +9,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
 /** Which requests may name their lane and caller. Real proxies are tried in tests/compat. */
-class ClaimPolicyTest {
+class HeaderTrustPolicyTest {
   /** The SDK's test has the same values. */
   private static final String CLUSTER_KEY = "f82681b6a0e142d4546347ffc3002730";
 
@@ -39,7 +39,8 @@ class ClaimPolicyTest {
     headers.put("ssg-caller", "admin");
     headers.put(added, "any");
     headers.put(Membership.HEADER, key);
-    ClaimPolicy policy = new ClaimPolicy(() -> new Membership(CLUSTER_KEY), "ORDERS", trust);
+    HeaderTrustPolicy policy =
+        new HeaderTrustPolicy(() -> new Membership(CLUSTER_KEY), "ORDERS", trust);
     assertEquals(isRejected, policy.rejects(headers::get, peer, () -> protocol));
   }
 }

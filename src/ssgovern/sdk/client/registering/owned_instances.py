@@ -19,12 +19,12 @@ _ITEM_OVERHEAD_BYTES = 8
 """Tag and length of one item of a repeated field."""
 
 
-class Holdings:
+class OwnedInstances:
     """The instances of one session, by shard."""
 
     __slots__ = ("__weakref__", "_held", "_shards", "addresses")
 
-    def __init__(self, addresses: WeakValueDictionary[str, Holdings] | None = None) -> None:
+    def __init__(self, addresses: WeakValueDictionary[str, OwnedInstances] | None = None) -> None:
         self.addresses = WeakValueDictionary() if addresses is None else addresses
         """The `host:port` of the held instances. The clients of one process share this table."""
         self._held: dict[tuple[ServiceKey, str], Instance] = {}
@@ -34,7 +34,7 @@ class Holdings:
         return len(self._held)
 
     def __repr__(self) -> str:
-        return f"<Holdings {len(self._held)}>"
+        return f"<OwnedInstances {len(self._held)}>"
 
     @property
     def instances(self) -> Collection[Instance]:

@@ -14,7 +14,7 @@ KEPT_S = 600.0
 """How long a position is kept; longer than the lag of any replica that clients read from."""
 
 
-class Acknowledged:
+class WritePositions:
     """The latest acknowledged position of each service that this client changed lately."""
 
     __slots__ = ("_positions",)
@@ -24,7 +24,7 @@ class Acknowledged:
         """Per service, the position and the time it was acknowledged; oldest first."""
 
     def __repr__(self) -> str:
-        return f"<Acknowledged services={len(self._positions)}>"
+        return f"<WritePositions services={len(self._positions)}>"
 
     def note(self, key: ServiceKey, position: LogPosition, now_s: float) -> None:
         """Note that a change of a service was committed at a position."""

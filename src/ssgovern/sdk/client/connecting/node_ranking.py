@@ -35,7 +35,7 @@ A node scores 1 for each shard that it can serve, plus up to this much for its r
 _HOMES_TRIED = 2
 
 
-class Spread:
+class NodeRanking:
     """The client's ranking of nodes, and the nodes that it currently avoids."""
 
     __slots__ = (

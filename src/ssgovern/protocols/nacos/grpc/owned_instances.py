@@ -65,7 +65,7 @@ class _Published:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
-class NacosHoldings:
+class NacosOwnedInstances:
     """The instances of all connections of one node. Requests raise `SsGovernError`s."""
 
     def __init__(self, parts: NacosParts) -> None:

@@ -23,8 +23,8 @@ from typing import Any
 
 from ssgovern.model import Status
 from ssgovern.runtime.threads import NativeExecutor, NativeThread, thread_id, wait_for
+from ssgovern.sdk.client.registering.auto_registration import AutoRegistration
 from ssgovern.sdk.client.registering.listening import ListeningSocket, is_reached, listening_at
-from ssgovern.sdk.client.registering.presence import Presence
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.hooks.server_process import LOOK_S, NUDGE, ServerProcess
 from ssgovern.sdk.hooks.serving import LISTENS_WITHIN_S, ServedService
@@ -43,7 +43,7 @@ _UNDRAINABLE = ("uwsgi", "hypercorn")
 """Servers that stop a WSGI worker without a signal that Python code can delay."""
 
 
-class WsgiPresence:
+class WsgiAutoRegistration:
     """The registration of one process. It starts afresh in each worker that a master forks."""
 
     def __init__(
@@ -67,7 +67,7 @@ class WsgiPresence:
         self._reset()
         # Build the object that registers the instance, and discard it. This validates the
         # arguments, so that an error is raised here instead of later in the background thread.
-        self._presence("")
+        self._auto_registration("")
         undrainable = [name for name in _UNDRAINABLE if name in self._server.packages]
         self._can_drain = not undrainable
         for name in undrainable:
@@ -237,15 +237,15 @@ class WsgiPresence:
     async def _stay_registered(self, port: ListeningSocket) -> None:
         woken, loop = asyncio.Event(), asyncio.get_running_loop()
         self._wake = lambda: loop.is_closed() or loop.call_soon_threadsafe(woken.set)
-        async with self._presence(port.address) as presence:
-            presence.want(Status.UP)
+        async with self._auto_registration(port.address) as auto_registration:
+            auto_registration.want(Status.UP)
             if self._signalled_s is None and not self._has_ended.is_set():
                 await woken.wait()
             if self._signalled_s is None:
-                await self._server.on_exit(presence, port, has_served=self.is_settled)
+                await self._server.on_exit(auto_registration, port, has_served=self.is_settled)
                 return
             drained = await self._server.on_stop_request(
-                presence, port, self._drain_s, self._grace_s
+                auto_registration, port, self._drain_s, self._grace_s
             )
             if drained and callable(self._handler):
                 self._pass_signal_on()
@@ -263,12 +263,12 @@ class WsgiPresence:
         assert self._main_thread is not None, "a handler has been set for the signal"
         signal.pthread_kill(self._main_thread, number)
 
-    def _presence(self, address: str) -> Presence:
+    def _auto_registration(self, address: str) -> AutoRegistration:
         async def listens_at(host: str) -> bool:
             return is_reached(host, address)
 
         served = self._served
-        return Presence(
+        return AutoRegistration(
             self._connect(),
             served.name,
             self._port,

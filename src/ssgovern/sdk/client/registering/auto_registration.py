@@ -62,7 +62,7 @@ class Place(TypedDict, total=False):
     checks: Sequence[HealthCheck]
 
 
-class Presence:
+class AutoRegistration:
     """Keeps one instance of a program registered.
 
     Use with `async with`; leaving the block removes the instance. Unless `owns_registry` is false,
@@ -118,7 +118,7 @@ class Presence:
         self._keeping: asyncio.Task[None] | None = None
 
     def __repr__(self) -> str:
-        return f"<Presence {self._service} port={self.port} {self._registration!r}>"
+        return f"<AutoRegistration {self._service} port={self.port} {self._registration!r}>"
 
     @property
     def registration(self) -> Registration | None:
@@ -170,7 +170,7 @@ class Presence:
                 await self._registered.wait()
 
     async def hand_over(self) -> None:
-        """Keep the instance in traffic after this presence ends, for the process that replaces it.
+        """Keep the instance in traffic after this object stops, for the next process.
 
         Registry errors are reported through `log`, never raised.
         """

@@ -13,9 +13,9 @@ import org.apache.commons.logging.LogFactory;
 
 /**
  * Decides whether the application believes the lane and the caller that a request claims. Mirrors
- * the SDK's {@code sdk/hooks/claims.py}.
+ * the SDK's {@code sdk/hooks/header_trust.py}.
  */
-public final class ClaimPolicy {
+public final class HeaderTrustPolicy {
   /** The last alternative is a Unix socket. */
   private static final Pattern PRIVATE =
       Pattern.compile(
@@ -31,7 +31,7 @@ public final class ClaimPolicy {
   private final Boolean trust;
 
   /** Reads {@code ssgovern.trust-lane}. */
-  public ClaimPolicy(Follower follower, SsGovernProperties settings) {
+  public HeaderTrustPolicy(Follower follower, SsGovernProperties settings) {
     this(
         () -> follower.own.now().membership,
         follower.caller.name,
@@ -40,7 +40,7 @@ public final class ClaimPolicy {
             : settings.trustLane());
   }
 
-  ClaimPolicy(Supplier<Membership> membership, String service, Boolean trust) {
+  HeaderTrustPolicy(Supplier<Membership> membership, String service, Boolean trust) {
     this.membership = membership;
     this.service = service;
     this.trust = trust;
@@ -61,7 +61,7 @@ public final class ClaimPolicy {
             || !PRIVATE.matcher(peer == null ? "" : peer).lookingAt()
             || "HTTP/1.0".equals(protocol.get());
     if (isOutside && hasAny(header, "service-lane", "ssg-caller") && !hasWarned.getAndSet(true)) {
-      LogFactory.getLog(ClaimPolicy.class)
+      LogFactory.getLog(HeaderTrustPolicy.class)
           .warn(
               ("ignoring the lane and caller of a request from " + peer + ", which came through")
                   + " a proxy or from a public address. If that is your own program, upgrade its"

@@ -32,7 +32,7 @@ _LOOK_FIRST_S = 0.05
 _LOOK_MOST_S = 2.0
 
 
-class RulePairing:
+class RuleSynchronizer:
     """Decides when changes to one service's instance list and rules take effect."""
 
     def __init__(
@@ -70,7 +70,7 @@ class RulePairing:
         feed.on_received = self.step
 
     def __repr__(self) -> str:
-        return f"<RulePairing {self._view.key} waiting={self._waiting is not None}>"
+        return f"<RuleSynchronizer {self._view.key} waiting={self._waiting is not None}>"
 
     @property
     def is_holding_back(self) -> bool:

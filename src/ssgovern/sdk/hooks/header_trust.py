@@ -1,6 +1,6 @@
 """Decides whether a service believes the lane and the caller that a request claims (ADR 112).
 
-The proxy's `claims.lua` and the starter's `ClaimPolicy` decide in the same way.
+The proxy's `claims.lua` and the starter's `HeaderTrustPolicy` decide in the same way.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def edge_in_environment() -> bool | None:
     return _EDGE_VALUES[text]
 
 
-class ClaimPolicy:
+class HeaderTrustPolicy:
     """The argument `edge`: True believes only members, and False believes every request."""
 
     def __init__(self, is_edge: bool | None = None) -> None:
@@ -57,7 +57,7 @@ class ClaimPolicy:
             return compare_digest(sent, key) or self._is_edge is False
         return self._is_edge is False
 
-    def believed(
+    def trusted(
         self, carried: dict[str, str], peer: str, header: Callable[[str], str | None], version: str
     ) -> dict[str, str]:
         """Return the believed headers of a request that is no member's; `carried` itself if all.

@@ -40,7 +40,7 @@ def name_for(service: str, kind: str) -> str:
     return printable[: limits.CLIENT_NAME_BYTES_MAX - len(suffix)].decode(errors="ignore") + suffix
 
 
-class Introduction:
+class ClientMetadata:
     """The client's present name and roles."""
 
     def __init__(self, client_name: str) -> None:

@@ -11,7 +11,7 @@ from support.waiting import until
 
 from ssgovern.model import Instance, Status
 from ssgovern.sdk.client.registering import stop_pause
-from ssgovern.sdk.client.registering.presence import Place, Presence
+from ssgovern.sdk.client.registering.auto_registration import AutoRegistration, Place
 from ssgovern.sdk.client.registering.stop_pause import GRACE_PERIOD
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.frames import MessageType
@@ -35,8 +35,10 @@ def test_a_server_that_is_stopped_while_it_starts_leaves_nothing() -> None:
         return True
 
     async def worker(registry: Registry) -> None:
-        async with Presence(registry, "orders", 80, lambda *_: None, listens_at) as presence:
-            presence.want(Status.UP)
+        async with AutoRegistration(
+            registry, "orders", 80, lambda *_: None, listens_at
+        ) as auto_registration:
+            auto_registration.want(Status.UP)
             await asyncio.Event().wait()
 
     async def program(runtime: SimRuntime) -> None:
@@ -62,10 +64,12 @@ def test_a_program_that_is_stopped_while_it_is_registered_is_drained() -> None:
 
     async def program(runtime: SimRuntime) -> None:
         registry = connect(runtime)
-        async with Presence(registry, "orders", 80, lambda *_: None, listens_at) as presence:
-            presence.want(Status.UP)
+        async with AutoRegistration(
+            registry, "orders", 80, lambda *_: None, listens_at
+        ) as auto_registration:
+            auto_registration.want(Status.UP)
             await until(lambda: bool(stage.node.services.get(orders)), 5.0)
-            await presence.drain()
+            await auto_registration.drain()
             [instance] = stage.node.services[orders].values()
             assert instance.status == model_pb2.STATUS_STOPPING
 
@@ -108,7 +112,9 @@ def test_a_stop_outlasts_the_caches_of_other_registries_clients(
 
     async def program(runtime: SimRuntime) -> None:
         registry, loop = connect(runtime), asyncio.get_running_loop()
-        async with Presence(registry, "orders", 80, lambda *e: said.append(e), listens_at) as own:
+        async with AutoRegistration(
+            registry, "orders", 80, lambda *e: said.append(e), listens_at
+        ) as own:
             own.want(Status.UP)
             await until(lambda: own.registration is not None, 5.0)
             # The loop's time is virtual.
@@ -131,10 +137,10 @@ def test_a_shared_client_keeps_no_instance_whose_reply_was_in_flight() -> None:
 
     async def program(runtime: SimRuntime) -> None:
         async with connect(runtime) as registry:
-            async with Presence(
+            async with AutoRegistration(
                 registry, "orders", 80, lambda *_: None, listens_at, owns_registry=False
-            ) as presence:
-                presence.want(Status.UP)
+            ) as auto_registration:
+                auto_registration.want(Status.UP)
                 await until(lambda: bool(stage.node.services.get(orders)), 5.0)
             await until(lambda: not stage.node.services.get(orders), 30.0)
 
@@ -167,15 +173,15 @@ def test_a_program_learns_that_it_is_disabled(
             return Instance(id="other", host="h", port=81, enabled=False), own
 
         monkeypatch.setattr(Registry, "get", get)
-        async with Presence(
+        async with AutoRegistration(
             connect(runtime),
             "orders",
             80,
             lambda _, sentence: said.append(sentence),
             listens_at,
             instance_id="own",
-        ) as presence:
-            presence.want(Status.UP)
+        ) as auto_registration:
+            auto_registration.want(Status.UP)
             await asyncio.sleep(10.0)
 
     Stage().play(program)
