@@ -34,7 +34,7 @@ from ssgovern.capabilities.rollouts.deployments.model import (
 from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, callers, resources
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.capabilities.rollouts.steps import ALL, LAST, Share
@@ -368,7 +368,7 @@ def ours(traffic: Traffic) -> Ending:
             running = rollout.wanted_new, traffic.instances
             from_ms = caller_blame.counted_through_ms(rollout) or now_ms
             complete = of_callers[(from_ms - drawn[0].start_ms) // 10_000 : -1]
-            seen = Seen(now_ms, *running, None, counts, before=before, callers=complete)
+            seen = RoundObservation(now_ms, *running, None, counts, before=before, callers=complete)
             machine.advance(rollout, seen._replace(processes=traffic.heap.seen_at(now_ms)))
         is_withdrawn = rollout.awaits_recovery or rollout.awaits_callers
         has_told |= is_withdrawn and machine.is_stalled(rollout, now_ms)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from seed_search import SeedSearch
 
-from ssgovern_sim.cluster.harness import simulate_cluster, simulate_plot
+from ssgovern_sim.cluster.fault_scripts import FAULT_SCRIPTS
+from ssgovern_sim.cluster.harness import simulate_cluster, simulate_fault_script
 from ssgovern_sim.cluster.mutants import CLUSTER_MUTANTS
-from ssgovern_sim.cluster.plots import PLOTS
 
-# The invariant that each bug's plot violates. It may take several role assignments to show.
-BY_PLOTS = {
+# The invariant that each bug's fault script violates. It may take several role assignments to show.
+BY_FAULT_SCRIPTS = {
     "reads_past_lease": "R2",
     "lease_outlasts_fence": "R2",
     "fences_early": "R2",
@@ -36,7 +36,7 @@ BY_PLOTS = {
     "owner_stays_quiet": "B1",
 }
 
-# Plots that exposed real bugs and now guard against their return.
+# Fault scripts that exposed real bugs and now guard against their return.
 REGRESSIONS = (
     "alone_among_living",
     "back_in_another_session",
@@ -61,7 +61,7 @@ BY_SEEDS = {
 _CASTS = 6
 _SEEDS = 10
 _SEEDS_MAX = 40
-"""Some seeds assign roles in a way that makes a plot impossible to run."""
+"""Some seeds assign roles in a way that makes a fault script impossible to run."""
 
 
 @pytest.mark.slow
@@ -77,16 +77,16 @@ def test_a_planted_bug_of_a_cluster_is_found_by_random_seeds(name: str, search: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", BY_PLOTS)
-def test_a_planted_bug_is_found_by_its_plot(name: str, search: SeedSearch) -> None:
-    """Each plot triggers its rare bug and violates the expected invariant."""
+@pytest.mark.parametrize("name", BY_FAULT_SCRIPTS)
+def test_a_planted_bug_is_found_by_its_fault_script(name: str, search: SeedSearch) -> None:
+    """Each fault script triggers its rare bug and violates the expected invariant."""
     mutant = CLUSTER_MUTANTS[name]
     missed: list[int] = []
 
     def violation_of(seed: int) -> str:
         earlier_casts = sum(other < seed for other in missed)
-        assert earlier_casts < _CASTS, f"{mutant.plot} does not show {name} any more"
-        result = simulate_plot(PLOTS[mutant.plot], seed, mutant=mutant)
+        assert earlier_casts < _CASTS, f"{mutant.fault_script} does not show {name} any more"
+        result = simulate_fault_script(FAULT_SCRIPTS[mutant.fault_script], seed, mutant=mutant)
         if not result.counts.get("played"):
             return ""
         if result.is_clean:
@@ -95,20 +95,24 @@ def test_a_planted_bug_is_found_by_its_plot(name: str, search: SeedSearch) -> No
         return result.violations[0]
 
     _, violation = search.find(range(_SEEDS_MAX), violation_of)
-    assert f" {BY_PLOTS[name]}: " in violation
+    assert f" {BY_FAULT_SCRIPTS[name]}: " in violation
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("plot", PLOTS)
-def test_a_plot_without_a_planted_bug_ends_well(plot: str) -> None:
-    """Every plot can run, and finds no violation without its planted bug."""
-    results = (simulate_plot(PLOTS[plot], seed) for seed in range(_SEEDS_MAX))
+@pytest.mark.parametrize("fault_script", FAULT_SCRIPTS)
+def test_a_fault_script_without_a_planted_bug_ends_well(fault_script: str) -> None:
+    """Every fault script can run, and finds no violation without its planted bug."""
+    results = (
+        simulate_fault_script(FAULT_SCRIPTS[fault_script], seed) for seed in range(_SEEDS_MAX)
+    )
     result = next((outcome for outcome in results if outcome.counts.get("played")), None)
-    assert result is not None, f"{plot} cannot be played with the first {_SEEDS_MAX} seeds"
-    assert result.is_clean, f"{plot} with seed {result.seed}: {result.violations}"
+    assert result is not None, f"{fault_script} cannot be played with the first {_SEEDS_MAX} seeds"
+    assert result.is_clean, f"{fault_script} with seed {result.seed}: {result.violations}"
 
 
 def test_every_planted_bug_is_looked_for() -> None:
-    """Every mutant has a test that finds it, and every plot is used."""
-    assert set(BY_PLOTS) | set(BY_SEEDS) == set(CLUSTER_MUTANTS)
-    assert {CLUSTER_MUTANTS[name].plot for name in BY_PLOTS} | set(REGRESSIONS) == set(PLOTS)
+    """Every mutant has a test that finds it, and every fault script is used."""
+    assert set(BY_FAULT_SCRIPTS) | set(BY_SEEDS) == set(CLUSTER_MUTANTS)
+    assert {CLUSTER_MUTANTS[name].fault_script for name in BY_FAULT_SCRIPTS} | set(
+        REGRESSIONS
+    ) == set(FAULT_SCRIPTS)

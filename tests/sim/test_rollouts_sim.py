@@ -90,8 +90,8 @@ class Story:
     # --- in place of telemetry -------------------------------------------------------------
 
     def observer(self, *_: object) -> Any:
-        telling = {"tell": self._tell, "tell_stall": self._tell_stall}
-        telling |= {"tell_yield": self._tell_yield, "tell_worse": self._tell_worse}
+        telling = {"tell": self._tell, "notify_stall": self._notify_stall}
+        telling |= {"notify_yield": self._notify_yield, "notify_worse": self._notify_worse}
         telling |= {"critical": self._critical, "reported": self._nothing}
         callers = SimpleNamespace(watch=self._watch, counts=self._of_callers, route=self._route)
         reader = SimpleNamespace(ask=self._samples, series=self._nothing)
@@ -161,13 +161,13 @@ class Story:
     async def _tell(self, rollout: Rollout) -> None:
         self.told.add(rollout.verdict.state if rollout.verdict else "")
 
-    async def _tell_stall(self, rollout: Rollout, _now_ms: int) -> None:
+    async def _notify_stall(self, rollout: Rollout, _now_ms: int) -> None:
         self.stalls.append(wording.stall(rollout))
 
-    async def _tell_yield(self, rollout: Rollout, _since_ms: int) -> None:
+    async def _notify_yield(self, rollout: Rollout, _since_ms: int) -> None:
         self.notices.append(wording.hold(rollout))
 
-    async def _tell_worse(self, _key: ServiceKey, deployment: Deployment, _now_ms: int) -> None:
+    async def _notify_worse(self, _key: ServiceKey, deployment: Deployment, _now_ms: int) -> None:
         self.notices.append(deployment.sentence())
 
     # --- processes -------------------------------------------------------------------------

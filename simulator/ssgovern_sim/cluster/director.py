@@ -1,7 +1,7 @@
-"""Runs a plot (a scripted fault sequence): waits for conditions, and injects faults.
+"""Runs a fault script: waits for conditions, and injects faults.
 
-Plots refer only to conditions and virtual durations, never to log positions or message counts, so
-they survive changes to the protocol.
+Fault scripts refer only to conditions and virtual durations, never to log positions or message
+counts, so they survive changes to the protocol.
 
 The director controls processes and reads node memory. Invariants are left to the checkers, as for
 any other seed.
@@ -29,19 +29,19 @@ from ssgovern_sim.world.process import Process
 from ssgovern_sim.world.world import World
 
 _POLL_S = 0.0005
-"""How often a plot checks its condition.
+"""How often a fault script checks its condition.
 
-The interval is no longer than the network latency. So a plot notices a change on one node before
-the news can reach another node.
+The interval is no longer than the network latency. So a fault script notices a change on one node
+before the news can reach another node.
 """
 
 
 class UnsuitableError(Exception):
-    """The seed assigned the roles to nodes in a way that this plot cannot use."""
+    """The seed assigned the roles to nodes in a way that this fault script cannot use."""
 
 
 class Until(NamedTuple):
-    """A plot step that waits for a condition. If `required` is set, a timeout is a violation."""
+    """A step that waits for a condition. If `required` is set, a timeout is a violation."""
 
     holds: Callable[[], bool]
     within_s: float
@@ -61,7 +61,7 @@ def if_ever(holds: Callable[[], bool], within_s: float) -> Until:
 
 
 class Director:
-    """The actions and queries available to a plot."""
+    """The actions and queries available to a fault script."""
 
     def __init__(
         self,
@@ -81,8 +81,8 @@ class Director:
         self._watches = {watch.process.name: watch for watch in watches}
         self.nodes = [watch.process for watch in watches]
         self.clients = {client.name: client for client in clients}
-        # The shard that the plots are about. It cannot be a module constant, because each world may
-        # have a different number of shards.
+        # The shard that the fault scripts are about. It cannot be a module constant, because each
+        # world may have a different number of shards.
         self.shard: ShardId = shard_of(*key_of(RECORDED[0]))
         self.is_over = False
         self.is_unsuitable = False

@@ -29,13 +29,13 @@ from ssgovern_sim.cluster.admin import Admin, Orders
 from ssgovern_sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern_sim.cluster.director import Director
 from ssgovern_sim.cluster.failpoints import FailpointDisk
+from ssgovern_sim.cluster.fault_scripts import FaultScript
 from ssgovern_sim.cluster.few_shards import few_shards
 from ssgovern_sim.cluster.judge import ClusterJudge
 from ssgovern_sim.cluster.mutants import HONEST, ClusterMutant
 from ssgovern_sim.cluster.nemesis import ClusterNemesis, start
 from ssgovern_sim.cluster.one_node import draw_one_node
 from ssgovern_sim.cluster.one_node_checker import OneNodeChecker
-from ssgovern_sim.cluster.plots import Plot
 from ssgovern_sim.cluster.replacement import Replacement
 from ssgovern_sim.cluster.scenario import ClusterScenario, NodePlan, draw_cluster
 from ssgovern_sim.cluster.taps import ClusterTaps
@@ -88,14 +88,19 @@ def simulate_node(
     return _simulate(scenario, ClusterRun.play, mutant, trace=trace)
 
 
-def simulate_plot(
-    plot: Plot, seed: int, *, mutant: ClusterMutant = HONEST, trace: bool = False
+def simulate_fault_script(
+    fault_script: FaultScript, seed: int, *, mutant: ClusterMutant = HONEST, trace: bool = False
 ) -> Result:
-    """Run a plot to its end or first violation.
+    """Run a fault script to its end or first violation.
 
-    `counts["played"]` is 0 if the seed's assignment of roles does not suit the plot.
+    `counts["played"]` is 0 if the seed's assignment of roles does not suit the fault script.
     """
-    return _simulate(plot.scenario(seed), lambda run: run.play_plot(plot), mutant, trace=trace)
+    return _simulate(
+        fault_script.scenario(seed),
+        lambda run: run.play_fault_script(fault_script),
+        mutant,
+        trace=trace,
+    )
 
 
 def _simulate(
@@ -274,8 +279,8 @@ class ClusterRun:
             return
         self._heal_and_judge()
 
-    def play_plot(self, plot: Plot) -> None:
-        """Run with a plot's scripted faults instead of random ones."""
+    def play_fault_script(self, fault_script: FaultScript) -> None:
+        """Run with a script's faults instead of random ones."""
         director = Director(
             self._world,
             self.checker,
@@ -286,7 +291,7 @@ class ClusterRun:
             self._stage,
         )
         self._begin()
-        director.begin(plot.steps(director))
+        director.begin(fault_script.steps(director))
         while not director.is_over:
             if not self._run(_CHECK_INTERVAL_S):
                 break

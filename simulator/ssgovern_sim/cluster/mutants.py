@@ -4,9 +4,9 @@ Production code has no switches for them: a mutant patches production classes fo
 one world. Bugs of a single core are found by that core's random walk. The bugs here must be found
 in a whole cluster, where nodes, clients and leases interact.
 
-Each bug names a scripted sequence of faults that triggers it (see `ssgovern_sim.cluster.plots`). A
-bug that every random seed triggers needs no such plot. Random seeds find some of the other bugs
-quickly, and some hardly ever.
+Each bug names a scripted sequence of faults that triggers it (see
+`ssgovern_sim.cluster.fault_scripts`). A bug that every random seed triggers needs none. Random
+seeds find some of the other bugs quickly, and some hardly ever.
 
 These bugs are left out, because another mechanism masks them in a full cluster:
 - A primary *writes* past its lease (replicas reject its epoch), or expires sessions past it.
@@ -57,10 +57,10 @@ def _nothing(taps: Taps) -> None:
 
 
 class ClusterMutant(NamedTuple):
-    """A planted bug, and the plot that must find it."""
+    """A planted bug, and the fault script that must find it."""
 
     plant: Callable[[Taps], None] = _nothing
-    plot: str = ""
+    fault_script: str = ""
 
 
 HONEST = ClusterMutant()

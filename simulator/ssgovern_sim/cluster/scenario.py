@@ -159,7 +159,7 @@ class ClusterScenario:
     loss: float
     split: float
     is_scripted: bool = False
-    """Whether a plot scripts the faults (`ssgovern_sim.cluster.plots`)."""
+    """Whether the faults come from a script (`ssgovern_sim.cluster.fault_scripts`)."""
     ends_early: bool = False
     """Whether the run ends as soon as it has converged after the faults, not at the time limit."""
 
@@ -306,7 +306,7 @@ def scripted_cluster(
     services: int = 1,
     others: int = 0,
 ) -> ClusterScenario:
-    """Return a small, fixed scenario without random faults, for a plot to script its own."""
+    """Return a small, fixed scenario without random faults, for a script to add its own."""
     topology = Topology("cast", 3, others, (copies,))
     storage = StorageConfig.model_construct(
         segment_bytes=1 << 20, wal_bytes_before_snapshot=4 << 20

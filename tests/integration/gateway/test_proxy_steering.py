@@ -16,7 +16,7 @@ import ssgovern
 import ssgovern.blocking
 from ssgovern.gateway.agent.hosts import HostNames
 from ssgovern.gateway.agent.source import AgentContext
-from ssgovern.gateway.agent.steering import Composition, Steering
+from ssgovern.gateway.agent.steering import Composition, ProxyDriver
 from ssgovern.gateway.compiling.compiler import RuleCompiler
 from ssgovern.gateway.compiling.model import ProxyIdentity
 from ssgovern.gateway.limiting import SharedLimitService
@@ -41,7 +41,7 @@ class Layout:
     def prepare(self, rules: RuleSet, in_force: RuleSet) -> Collection[str]:
         return SERVICES
 
-    def compose(self, steering: Steering) -> Composition:
+    def compose(self, steering: ProxyDriver) -> Composition:
         self.compositions += 1
         state = steering.state_of("s0")
         answer = {"status": 99 if state and state.rules.switches else 200}
@@ -53,19 +53,21 @@ class Layout:
         return Composition(keyed(listeners=[self._listener], routes=[table]))
 
 
-Steered = tuple[Site, Served, Steering, Layout]
+Steered = tuple[Site, Served, ProxyDriver, Layout]
 
 
 @pytest.fixture(scope="module")
 def steered() -> Iterator[Steered]:
-    async def start() -> Steering:
+    async def start() -> ProxyDriver:
         registry = await stack.enter_async_context(ssgovern.connect(site.node.address))
         for name in SERVICES:
             await registry.register(name, host="127.0.0.1", port=1)
         key, features = ServiceKey("default", "default", "gateway"), reported_by("gateway")
         context = AgentContext(registry, key, {}, features, HostNames(print), print)
         compiler = RuleCompiler(ProxyIdentity(kind="gateway", service="gateway"))
-        steering = Steering(context, compiler, envoy.server, layout, SharedLimitService(registry))
+        steering = ProxyDriver(
+            context, compiler, envoy.server, layout, SharedLimitService(registry)
+        )
         stack.push_async_callback(cancelled, asyncio.create_task(steering.run()))
         await steering.wait_for(lambda: len(steering.callees) == len(SERVICES))
         await steering.wait_applied()

@@ -18,7 +18,7 @@ from ssgovern import limits
 from ssgovern.bridges.migrate.options import patterns_option, seconds_option
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.bridges.sites import status
-from ssgovern.bridges.sites.link import LinkOptions, SiteLink, Switchboard, remove_report
+from ssgovern.bridges.sites.link import FailoverDriver, LinkOptions, SiteLink, remove_report
 from ssgovern.bridges.sites.sides import SiteReader, ThisSite
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -116,7 +116,7 @@ async def link(target: Target, /, others: dict[str, str], **given: Any) -> None:
 
         async def run() -> None:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(Switchboard(links, SiteReader(*here), options).run())
+                tasks.create_task(FailoverDriver(links, SiteReader(*here), options).run())
                 for site_link in links.values():
                     tasks.create_task(site_link.run())
 

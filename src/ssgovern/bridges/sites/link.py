@@ -188,7 +188,7 @@ class SiteLink:
         await Registrar(self._here[0]).register(key, instance_to_wire(report.to_instance()), None)
 
 
-class Switchboard:
+class FailoverDriver:
     """Applies the decisions of `Failover` for all linked sites."""
 
     def __init__(

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ssgovern.capabilities.configuration.service import ConfigService
-from ssgovern.capabilities.configuration.validating.formats import Surroundings, claim_on
+from ssgovern.capabilities.configuration.validating.formats import RelatedVersions, claim_on
 from ssgovern.capability import Capability
 from ssgovern.components import with_component
 from ssgovern.errors import PermissionDeniedError, RevisionConflictError, UnavailableError
@@ -136,7 +136,7 @@ def _demands(
         if publisher.refusal or not call.access.allows(publisher, _PUBLISH, name)
         if (compiled := [version.compiled for version in versions if version.revision > after])
     }
-    around = Surroundings([version.compiled for version in own], rivals)
+    around = RelatedVersions([version.compiled for version in own], rivals)
     texts = [*around.stored, *(version for versions in rivals.values() for version in versions)]
     long = format_.is_long(content, texts)
     call.compute(format_.demands, key, content, around, then=then, long=long)

@@ -134,14 +134,14 @@ class RolloutDriver:
             await in_time(self._observer.tell(rollout))
             rollout.report = report._replace(is_told=True)
         elif rollout.must_be_stopped and report.told_strikes < rollout.strikes:
-            await in_time(self._observer.tell_to_stop(rollout))
+            await in_time(self._observer.notify_to_stop(rollout))
             rollout.report = report._replace(told_strikes=rollout.strikes)
         elif (hold := rollout.hold) and hold.yielded_ms and not hold.is_told:
-            await in_time(self._observer.tell_yield(rollout, hold.yielded_ms))
+            await in_time(self._observer.notify_yield(rollout, hold.yielded_ms))
             told = hold.model_copy(update={"is_told": True})
             rollout.marks = rollout.marks._replace(takeover=told)
         elif machine.is_stalled(rollout, now_ms) and step not in report.told_steps:
-            await in_time(self._observer.tell_stall(rollout, now_ms))
+            await in_time(self._observer.notify_stall(rollout, now_ms))
             rollout.report = report._replace(told_steps=[*report.told_steps, step])
         else:
             return

@@ -125,16 +125,16 @@ class Observer(Protocol):
     async def tell(self, rollout: Rollout) -> None:
         """Send the outcome to the receivers. Repeating this sends it once."""
 
-    async def tell_stall(self, rollout: Rollout, now_ms: int) -> None:
+    async def notify_stall(self, rollout: Rollout, now_ms: int) -> None:
         """Send the receivers what the present step waits for. Repeating this sends it once."""
 
-    async def tell_to_stop(self, rollout: Rollout) -> None:
+    async def notify_to_stop(self, rollout: Rollout) -> None:
         """Ask the receivers to stop a worker's new instances. Repeating this sends it once."""
 
-    async def tell_yield(self, rollout: Rollout, since_ms: int) -> None:
+    async def notify_yield(self, rollout: Rollout, since_ms: int) -> None:
         """Tell the receivers that the hold has yielded. Repeating this sends it once."""
 
-    async def tell_worse(self, key: ServiceKey, deployment: Deployment, now_ms: int) -> None:
+    async def notify_worse(self, key: ServiceKey, deployment: Deployment, now_ms: int) -> None:
         """Send the receivers a deployment's verdict. Repeating this sends it once."""
 
     async def readers(self, rollout: Rollout) -> set[str]:
@@ -248,24 +248,24 @@ class TelemetryObserver:
         more = zip(*(summary.notes(rollout, language) for language in LANGUAGES), strict=True)
         await self._notify(rollout, "", verdict.time_ms, title, [in_both(line), *more])
 
-    async def tell_to_stop(self, rollout: Rollout) -> None:
+    async def notify_to_stop(self, rollout: Rollout) -> None:
         """Ask the receivers to stop a worker's new instances. Repeating this sends it once."""
         strike = next(event for event in reversed(rollout.events) if event.new is not None)
         lines = [in_both(partial(wording.event, rollout, strike))]
         title = partial(wording.stop_them, rollout)
         await self._notify(rollout, f":strike {rollout.strikes}", strike.time_ms, title, lines)
 
-    async def tell_stall(self, rollout: Rollout, now_ms: int) -> None:
+    async def notify_stall(self, rollout: Rollout, now_ms: int) -> None:
         """Send the receivers what the present step waits for. Repeating this sends it once."""
         title, line = partial(wording.stall, rollout), partial(wording.waiting, rollout)
         await self._notify(rollout, f":{stalled_step(rollout)}", now_ms, title, [in_both(line)])
 
-    async def tell_yield(self, rollout: Rollout, since_ms: int) -> None:
+    async def notify_yield(self, rollout: Rollout, since_ms: int) -> None:
         """Tell the receivers that the hold has yielded. Repeating this sends it once."""
         title = partial(wording.hold, rollout)
         await self._notify(rollout, f":yield {since_ms}", since_ms, title, [])
 
-    async def tell_worse(self, key: ServiceKey, deployment: Deployment, now_ms: int) -> None:
+    async def notify_worse(self, key: ServiceKey, deployment: Deployment, now_ms: int) -> None:
         """Send the receivers a deployment's verdict. Repeating this sends it once."""
         name, version = key.service, deployment.version
         worse = name if deployment.verdict == WORSE else ", ".join(deployment.callers)

@@ -141,18 +141,18 @@ class RolloutOperations:
         """Apply a command. The driver carries it out within a second."""
         guard = guards.OF_COMMANDS[request.command.removesuffix("-all")]
 
-        async def obey() -> StoredRollout:
+        async def apply_command() -> StoredRollout:
             found = await self._newest(key)
             self._check_command(guard, found.rollout, request)
             now_ms = self._service.runtime.wall_ms()
             if request.command == "admit":
                 machine.admit(found.rollout, request.version)
             else:
-                machine.obey(found.rollout, request.command, self._caller, now_ms)
+                machine.apply_command(found.rollout, request.command, self._caller, now_ms)
             return found
 
         with guard.admit(self._actor, key, right="read") as permit:
-            rollout = await self._stored(obey)
+            rollout = await self._stored(apply_command)
             is_admitted = request.command == "admit"
             permit.detail = rollout.marks.admitted[-1] if is_admitted else wording.title(rollout)
         return rollout

@@ -16,7 +16,7 @@ from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.resources import VersionProcesses
 from ssgovern.capabilities.rollouts.judging.tally import Calls
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import Cause, Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time
 from ssgovern.capabilities.rollouts.process_reader import ProcessReader
@@ -124,7 +124,7 @@ class RoundReader:
 
     async def see(
         self, registry: Registry, rollout: Rollout, read: RoundInput, is_applied: bool
-    ) -> Seen:
+    ) -> RoundObservation:
         """Read what the machine asks for. Callers acknowledge only a state that `is_applied`."""
         behind: Wait | None = Wait(WaitKind.CALLERS)
         counts = veto = baselines = critical = None
@@ -152,7 +152,7 @@ class RoundReader:
             self._blind = error.message
         count = len if rollout.plan.config else count_processes
         new, old = map(count, steering.sides_of(rollout, read.instances))
-        return Seen(
+        return RoundObservation(
             self._wall_ms(),
             new,
             old,

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from ssgovern.cli.demo import tether
+from ssgovern.cli.demo import parent_watchdog
 from ssgovern.errors import UnavailableError
 
 _POLL_S = 0.02
@@ -65,7 +65,7 @@ class Child:
             self._process = await asyncio.create_subprocess_exec(
                 sys.executable,
                 "-m",
-                tether.__name__,
+                parent_watchdog.__name__,
                 self._module,
                 *self.arguments,
                 stdin=_lifeline(),
@@ -97,7 +97,7 @@ class Child:
             return
         self.send(signal.SIGTERM)
         try:
-            await asyncio.wait_for(self.gone(), tether.STOP_TIMEOUT_S)
+            await asyncio.wait_for(self.gone(), parent_watchdog.STOP_TIMEOUT_S)
         except TimeoutError:
             await self.kill()
 

@@ -14,7 +14,7 @@ from google.protobuf.json_format import MessageToDict
 
 from ssgovern.cli.cluster.join import write_new
 from ssgovern.cli.cluster.view import health_cell
-from ssgovern.cli.doctor.examination import Examination, examine
+from ssgovern.cli.doctor.diagnosis import Diagnosis, examine
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_UNREACHABLE
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, counted, print_facts, print_json, toned, visible
@@ -78,7 +78,7 @@ def _check_new(file: Path) -> None:
         raise ConfigError(f"{file} already exists; choose another file")
 
 
-def _document(found: Examination) -> dict[str, object]:
+def _document(found: Diagnosis) -> dict[str, object]:
     return {
         "faults": found.faults,
         "health": None if found.health is None else found.health.word,
@@ -87,7 +87,7 @@ def _document(found: Examination) -> dict[str, object]:
     }
 
 
-def _show(found: Examination) -> None:
+def _show(found: Diagnosis) -> None:
     facts: dict[str, str | Cell] = {"health": Cell("UNKNOWN: no node answered", "bad")}
     if found.health is not None:
         facts = {"health": health_cell(found.health), "version": by_node(found.health.versions)}
@@ -111,7 +111,7 @@ def _show(found: Examination) -> None:
     )
 
 
-def bundle_of(found: Examination) -> dict[str, object]:
+def bundle_of(found: Diagnosis) -> dict[str, object]:
     """Return the content of a bundle.
 
     Findings lose their details, which may quote users' text. The nodes have redacted their reports.

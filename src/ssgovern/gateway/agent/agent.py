@@ -17,7 +17,7 @@ from typing import Any, Self
 
 from ssgovern.errors import ConfigError, SsGovernError
 from ssgovern.gateway.agent.source import AgentContext
-from ssgovern.gateway.agent.steering import Layout, Steering
+from ssgovern.gateway.agent.steering import Layout, ProxyDriver
 from ssgovern.gateway.body_lengths import body_length_handler
 from ssgovern.gateway.compiling.compiler import RuleCompiler
 from ssgovern.gateway.compiling.model import ProxyIdentity
@@ -119,7 +119,7 @@ class Agent:
 
     async def steer(
         self, proxy: ProxyIdentity, layout: Layout, place: ServedInstance | None = None
-    ) -> Steering:
+    ) -> ProxyDriver:
         """Begin to serve and steer a proxy. Start Envoy first, unless the proxy is gRPC.
 
         Envoy's calls are reported as those of the instance at `place`.
@@ -131,7 +131,7 @@ class Agent:
         else:
             server = self._envoy_server = AdsServer(self._directory.envoy_socket)
             envoy = self.envoy
-        steering = Steering(
+        steering = ProxyDriver(
             self.context,
             RuleCompiler(proxy),
             server,
@@ -164,7 +164,7 @@ class Agent:
         await self.envoy.wait_ready()
 
 
-def _follow_if_valid(steering: Steering, context: AgentContext, name: str) -> None:
+def _follow_if_valid(steering: ProxyDriver, context: AgentContext, name: str) -> None:
     if parse_name(name).service == name:
         steering.follow(name)
     else:

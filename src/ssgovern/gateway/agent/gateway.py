@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from ssgovern.gateway.agent.hosts import HostNames
-from ssgovern.gateway.agent.steering import Composition, Steering
+from ssgovern.gateway.agent.steering import Composition, ProxyDriver
 from ssgovern.gateway.entries.credentials import CredentialWatcher
 from ssgovern.gateway.entries.forwarding import callee_of, compile_server
 from ssgovern.gateway.entries.gateway import (
@@ -53,7 +53,7 @@ class GatewayLayout:
         is_resolved = self._hosts.resolved(self._servers.values()) is not None
         return self._credentials.is_settled and is_resolved
 
-    def compose(self, steering: Steering) -> Composition:
+    def compose(self, steering: ProxyDriver) -> Composition:
         """Return the listeners, the route table and what they refer to."""
         branches = (rule for entry in steering.rules.entries for rule in entry.branches)
         servers = {

@@ -9,7 +9,7 @@ from hashlib import sha256
 
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 from ssgovern.gateway.agent.source import AgentContext
-from ssgovern.gateway.agent.steering import Steering
+from ssgovern.gateway.agent.steering import ProxyDriver
 from ssgovern.gateway.envoy.directory import AgentDirectory
 from ssgovern.model.names import GATEWAYS_GROUP
 from ssgovern.sdk.rules.language.items import gateway_records
@@ -28,7 +28,7 @@ def gateway_id(directory: AgentDirectory, randomness: bytes) -> str:
     return sha256(f"{socket.gethostname()} {seed or path}".encode()).hexdigest()[:8]
 
 
-async def keep_record(context: AgentContext, steering: Steering, id_: str, port: int) -> None:
+async def keep_record(context: AgentContext, steering: ProxyDriver, id_: str, port: int) -> None:
     """Register the gateway once it checks keys, and again if its record is lost. Never returns."""
     await steering.wait_for(lambda: any(entry.auth.keys for entry in steering.rules.entries))
     registry, service = context.registry, gateway_records(*context.key[1:])

@@ -14,7 +14,7 @@ from ssgovern.gateway.agent.sidecar_resources import (
     inbound_resources,
     outbound_resources,
 )
-from ssgovern.gateway.agent.steering import Composition, Steering
+from ssgovern.gateway.agent.steering import Composition, ProxyDriver
 from ssgovern.gateway.compiling.compiler import grpc_listener
 from ssgovern.gateway.xds.resources import keyed
 from ssgovern.sdk.calls.names import parse_name
@@ -41,7 +41,7 @@ class _Unprepared:
 class GrpcLayout(_Unprepared):
     """A listener and a route table for each service that the program has dialled."""
 
-    def compose(self, steering: Steering) -> Composition:
+    def compose(self, steering: ProxyDriver) -> Composition:
         """Return them."""
         tables = [
             {"name": name, "virtual_hosts": [{**callee.host, "domains": ["*"]}]}
@@ -62,7 +62,7 @@ class SidecarLayout(_Unprepared):
         self._services: set[str] = set()
         """Once a service, always one: a call to it must fail rather than go to a host."""
 
-    def compose(self, steering: Steering) -> Composition:
+    def compose(self, steering: ProxyDriver) -> Composition:
         """Return the resources of both directions."""
         for name in steering.callees.keys() - self._services:
             if _is_service(steering, name):
@@ -81,7 +81,7 @@ class SidecarLayout(_Unprepared):
             resources.update(inbound_resources(self._inbound, filters, steering.guard))
         return Composition(resources)
 
-    async def learn(self, steering: Steering, name: str) -> bool:
+    async def learn(self, steering: ProxyDriver, name: str) -> bool:
         """Give Envoy a name's routes. Return False if no node says whether it is a service."""
         if name not in self._names and len(self._names) >= NAMES_MAX:
             oldest = min(self._names, key=self._services.__contains__)
@@ -109,7 +109,7 @@ class SidecarLayout(_Unprepared):
         await steering.wait_applied()
         return True
 
-    async def serve_learning(self, steering: Steering) -> asyncio.Server:
+    async def serve_learning(self, steering: ProxyDriver) -> asyncio.Server:
         """Listen for the first calls that Envoy hands over."""
 
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -124,7 +124,7 @@ class SidecarLayout(_Unprepared):
 
         return await asyncio.start_unix_server(serve, self._socket, backlog=1024)
 
-    async def _answer(self, steering: Steering, request: _FirstCall) -> bytes:
+    async def _answer(self, steering: ProxyDriver, request: _FirstCall) -> bytes:
         name = request.host.decode("ascii", "replace").lower().removesuffix(":80")
         if len(name) > _NAME_CHARS_MAX:
             return _response(b"400 Bad Request", b"The host name is too long.\n")
@@ -137,12 +137,12 @@ class SidecarLayout(_Unprepared):
         return _response(b"503 Service Unavailable", body.encode())
 
 
-def _is_service(steering: Steering, name: str) -> bool:
+def _is_service(steering: ProxyDriver, name: str) -> bool:
     state = steering.state_of(name)
     return state is not None and bool(state.listed or has_own(state.rules))
 
 
-async def _answered(steering: Steering, name: str, timeout_s: float) -> bool:
+async def _answered(steering: ProxyDriver, name: str, timeout_s: float) -> bool:
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             await steering.wait_for(lambda: steering.is_answered(name))

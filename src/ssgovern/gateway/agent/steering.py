@@ -52,9 +52,9 @@ class Layout(Protocol):
 
     @property
     def is_prepared(self) -> bool:
-        """Whether that has ended. Call `Steering.recompose` when it does."""
+        """Whether that has ended. Call `ProxyDriver.recompose` when it does."""
 
-    def compose(self, steering: Steering) -> Composition:
+    def compose(self, steering: ProxyDriver) -> Composition:
         """Return the resources for the steering's `rules`, `guard` and `callees`."""
 
 
@@ -72,7 +72,7 @@ class _Followed:
     """The resources that its changes altered, until the proxy has accepted them."""
 
 
-class Steering:
+class ProxyDriver:
     """The driver of one proxy."""
 
     def __init__(
@@ -115,7 +115,7 @@ class Steering:
         server.on_progress = self._confirm
 
     def __repr__(self) -> str:
-        return f"<Steering services={len(self._followed)} unconfirmed={len(self._unconfirmed)}>"
+        return f"<ProxyDriver services={len(self._followed)} unconfirmed={len(self._unconfirmed)}>"
 
     def follow(self, name: str, form: SourceForm = "callee") -> None:
         """Follow a service, if that is not done already."""

@@ -40,7 +40,7 @@ PRIVATE_WITH_COOKIE = {
 """For an entry that replaces `Cache-Control` after the route has added to it."""
 
 
-class Visitors(NamedTuple):
+class TrafficSlice(NamedTuple):
     """Some of the requests that go to one side of a split."""
 
     condition: Condition = True
@@ -54,7 +54,7 @@ def keeps_browsers(route: RouteRule) -> bool:
     return route.note.startswith(BROWSER_STEP) and not route.sticky
 
 
-def visitors_of(route: RouteRule, side: SplitSide) -> list[Visitors]:
+def visitors_of(route: RouteRule, side: SplitSide) -> list[TrafficSlice]:
     """Return a side's kinds of requests. All sides' routes of one kind precede the next kind."""
     name, value = _COOKIE + digest(route.document), f"{digest(route.note)}.{digest(side.to)}"
     cookies = {form: text.format(name, value) for form, text in _FORMS.items()}
@@ -72,8 +72,8 @@ def visitors_of(route: RouteRule, side: SplitSide) -> list[Visitors]:
         return header_fits(BROWSER_HEADER, (f"~.*{cookie};.*",))
 
     return [
-        Visitors(every(_PAGE_LOAD, is_on_side(digest(route.note))), page, is_drawn=False),
-        Visitors(_PAGE_LOAD, page),
-        Visitors(is_on_side("[^;]*"), is_drawn=False),
-        Visitors(),
+        TrafficSlice(every(_PAGE_LOAD, is_on_side(digest(route.note))), page, is_drawn=False),
+        TrafficSlice(_PAGE_LOAD, page),
+        TrafficSlice(is_on_side("[^;]*"), is_drawn=False),
+        TrafficSlice(),
     ]

@@ -45,13 +45,13 @@ class Every:
 
 
 @dataclass(frozen=True, slots=True)
-class Opposite:
+class Negation:
     """Holds if its part does not."""
 
     part: Condition
 
 
-type Condition = bool | HeaderTest | Every | Opposite
+type Condition = bool | HeaderTest | Every | Negation
 Alternative = dict[HeaderTest, bool]
 """Tests, each with the result that it must have."""
 PropertyTest = Callable[[str, Patterns], Condition]
@@ -70,7 +70,7 @@ def opposite(part: Condition) -> Condition:
     """Return the condition that a part does not hold."""
     if isinstance(part, bool):
         return not part
-    return part.part if isinstance(part, Opposite) else Opposite(part)
+    return part.part if isinstance(part, Negation) else Negation(part)
 
 
 def some(*parts: Condition) -> Condition:
@@ -162,7 +162,7 @@ def alternatives(
     match condition:
         case bool():
             return [{}] if condition == wanted else []
-        case Opposite(part):
+        case Negation(part):
             return alternatives(part, not wanted, is_envoy=is_envoy)
         case HeaderTest(header, how, _, fits_empty):
             if wanted or how == "present" or (is_envoy and not fits_empty):
@@ -311,7 +311,7 @@ def answer_fields(answer: CannedAnswer) -> Resource:
 def predicate_of(condition: Condition) -> Resource:
     """Return a condition in the form of a filter's matcher."""
     match condition:
-        case Opposite(part):
+        case Negation(part):
             return {"not_matcher": predicate_of(part)}
         case Every(parts):
             return {"and_matcher": {"predicate": [predicate_of(operand) for operand in parts]}}

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, product
 from typing import NamedTuple
 
-from ssgovern.gateway.compiling.browsers import Visitors, keeps_browsers, visitors_of
+from ssgovern.gateway.compiling.browsers import TrafficSlice, keeps_browsers, visitors_of
 from ssgovern.gateway.compiling.clusters import MARKED_RESPONSE, Selector, ServiceClusters
 from ssgovern.gateway.compiling.conditions import (
     ROUTES_MAX,
@@ -167,7 +167,7 @@ class EnvoyRoutes(RouteList):
         sums = list(accumulate(split_side.weight for split_side in sides))
         has_cookie = keeps_browsers(route) and not lane
         kinds = zip(
-            *(visitors_of(route, e) if has_cookie else [Visitors()] for e in sides), strict=True
+            *(visitors_of(route, e) if has_cookie else [TrafficSlice()] for e in sides), strict=True
         )
         ways = (way for kind in kinds for way in zip(sides, sums, kind, strict=True))
         for side, reached, visitors in ways:

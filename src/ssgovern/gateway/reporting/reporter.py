@@ -22,7 +22,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 
 from ssgovern.errors import UnavailableError
 from ssgovern.gateway.agent.source import AgentContext
-from ssgovern.gateway.agent.steering import Steering
+from ssgovern.gateway.agent.steering import ProxyDriver
 from ssgovern.gateway.envoy.supervisor import EnvoySupervisor
 from ssgovern.gateway.reporting import statistics
 from ssgovern.gateway.reporting.counting import Called, ProxyTally, routes_by_cluster
@@ -53,7 +53,7 @@ class EnvoyCounts(CallCounts):
 
     source = "proxy"
 
-    def __init__(self, context: AgentContext, admin_socket: Path, steering: Steering) -> None:
+    def __init__(self, context: AgentContext, admin_socket: Path, steering: ProxyDriver) -> None:
         super().__init__()
         self.sample_share = 0.0
         self.pid: int | None = None
@@ -145,7 +145,11 @@ class ProxyReporter:
     """The `ReportedGovernor` of one Envoy."""
 
     def __init__(
-        self, context: AgentContext, admin_socket: Path, steering: Steering, place: ServedInstance
+        self,
+        context: AgentContext,
+        admin_socket: Path,
+        steering: ProxyDriver,
+        place: ServedInstance,
     ) -> None:
         self._counts = EnvoyCounts(context, admin_socket, steering)
         self.counts: CallCounts = self._counts

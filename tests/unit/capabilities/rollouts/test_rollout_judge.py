@@ -14,7 +14,7 @@ from ssgovern.capabilities.rollouts import limits, summary, wording
 from ssgovern.capabilities.rollouts.commands import progress
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import Proposed, Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observer import TelemetryObserver
 from ssgovern.capabilities.rollouts.preflight import completed
@@ -60,7 +60,7 @@ class Release:
             self._intervals.append(interval())
             self.now_ms += 10_000
             if self.rollout.state != "proposed":
-                seen = Seen(self.now_ms, 1, 1, None, self._intervals)
+                seen = RoundObservation(self.now_ms, 1, 1, None, self._intervals)
                 machine.advance(self.rollout, seen)
             stored = record_of(self.rollout).model_dump_json(exclude_defaults=True)
             self.rollout = state_of(RolloutRecord.model_validate_json(stored))
@@ -358,7 +358,7 @@ def test_the_receivers_are_told_to_stop_a_worker(monkeypatch: pytest.MonkeyPatch
     observer = TelemetryObserver(None, None, int)  # type: ignore[arg-type]
     while not run.rollout.must_be_stopped:
         run.steadily(10, logging(30), Calls())
-    asyncio.run(observer.tell_to_stop(run.rollout))
+    asyncio.run(observer.notify_to_stop(run.rollout))
     run.steadily(300, logging(30), Calls())
     asyncio.run(observer.tell(run.rollout))
     assert ["top the instances of v2" in e and "logs more errors" in e for e in told] == [True] * 2

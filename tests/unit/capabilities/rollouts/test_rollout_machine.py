@@ -20,7 +20,7 @@ from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, callers
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import (
     Alone,
     CriticalAlarm,
@@ -79,12 +79,12 @@ class Run:
             self._calls.append(Interval(self.now_ms, *sides, gap_until_ms=gap_ms))
             self.now_ms += 10_000
             fields = {"new": 2, "old": 2, "behind": None, "counts": self._calls} | seen
-            machine.advance(rollout, Seen(self.now_ms, **fields))
+            machine.advance(rollout, RoundObservation(self.now_ms, **fields))
             assert all(wording.waiting(rollout, language) is not None for language in LANGUAGES)
         return rollout.state, rollout.percent
 
-    def obey(self, command: Any) -> None:
-        machine.obey(self.rollout, command, "bob", self.now_ms)
+    def apply_command(self, command: Any) -> None:
+        machine.apply_command(self.rollout, command, "bob", self.now_ms)
 
     def causes(self) -> list[str]:
         return [event.cause for event in self.rollout.events if event.cause]
@@ -218,7 +218,7 @@ def test_the_judge_runs_while_a_step_waits(how: str) -> None:
     run = Run(steps=[5, "confirm"] if how == "confirm" else [5, 50])
     run.wait(20)
     if how == "hold":
-        run.obey("hold")
+        run.apply_command("hold")
     seen = {"behind": Wait(WaitKind.CALLERS, "web")} if how == "unacknowledged" else {}
     assert run.wait(600, **seen)[1] == 5
     assert run.wait(10, FAILING, **seen) == ("reverting" if how == "hold" else "withdrawn", 0)
@@ -228,10 +228,10 @@ def test_a_hold_after_a_withdrawal_says_that_resuming_tries_again() -> None:
     run = Run()
     run.wait(20)
     assert run.wait(10, FAILING) == ("withdrawn", 0)
-    run.obey("hold")
+    run.apply_command("hold")
     assert run.wait(600) == ("withdrawn", 0)
     assert "resume it to try v2 again" in wording.waiting(run.rollout)
-    run.obey("resume")
+    run.apply_command("resume")
     assert run.wait(100) == ("judging", 5)
 
 
@@ -239,18 +239,18 @@ def test_a_hold_after_a_withdrawal_says_that_resuming_tries_again() -> None:
 def test_a_second_resume_passes_no_step(seconds: int) -> None:
     run = Run()
     before = run.wait(seconds)
-    run.obey("hold")
+    run.apply_command("hold")
     assert wording.state(run.rollout) == "on hold"
-    run.obey("resume")
+    run.apply_command("resume")
     with pytest.raises(RevisionConflictError, match="not on hold"):
-        run.obey("resume")
+        run.apply_command("resume")
     assert (run.rollout.state, run.rollout.percent) == before
 
 
 def test_lost_instances_are_a_strike_unless_the_old_version_lost_some_too() -> None:
     run = Run()
     run.wait(40)
-    seen = Seen(run.now_ms, new=0, old=1)
+    seen = RoundObservation(run.now_ms, new=0, old=1)
     machine.advance(run.rollout, seen)
     assert run.causes() == []
     machine.advance(run.rollout, seen._replace(old=2))
@@ -263,17 +263,17 @@ def test_blue_green_waits_for_all_instances_and_a_person() -> None:
     run = Run(steps=["confirm"])
     assert run.wait(3_000) == ("held", 0)
     assert run.rollout.wanted_new == 2
-    run.obey("promote")
+    run.apply_command("promote")
     assert run.wait(200, FAILING)[1] == 0
     assert run.causes() == ["promoted", "failing", "failing"]
 
 
 def test_a_verdict_is_final() -> None:
     run = Run()
-    run.obey("promote-all")
+    run.apply_command("promote-all")
     assert run.wait(40, blind="no collector", counts=None) == ("retiring", 100)
     with pytest.raises(RevisionConflictError, match="roll out the old version"):
-        run.obey("abort")
+        run.apply_command("abort")
 
 
 @pytest.mark.parametrize(
@@ -287,14 +287,14 @@ def test_the_loser_keeps_running_while_the_winner_has_no_instance(
     """Callers fall back to the loser, so they get the whole grace period once they can leave."""
     run, gone = Run(), {winner: 0}
     assert run.wait(600) == ("watching", 100)
-    run.obey(command)
+    run.apply_command(command)
     run.wait(50)
     assert run.wait(600, **gone)[0] == leaving
     assert (run.rollout.wanted_new, run.rollout.fleet.wanted_old) == (2, 2)
     name = {"old": "v1", "new": "v2"}[winner]
     assert wording.waiting(run.rollout).startswith(f"{name} has no healthy instance")
     if is_forced:
-        run.obey("promote")
+        run.apply_command("promote")
     else:
         gone = {}
     assert run.wait(80, **gone)[0] == leaving
@@ -485,7 +485,7 @@ def test_only_a_step_that_lacks_evidence_is_stalled() -> None:
     run = Run()
     run.wait(400, Calls(), Calls())
     assert machine.is_stalled(run.rollout, run.now_ms)
-    run.obey("hold")
+    run.apply_command("hold")
     assert not machine.is_stalled(run.rollout, run.now_ms)
 
 
@@ -541,7 +541,7 @@ def test_an_outage_holds_a_rollout_until_it_ends_or_a_person_accepts_it(is_accep
     assert "has not recovered without v2" in wording.waiting(run.rollout)
     assert "the whole service is worse" in wording.stall(run.rollout)
     if is_accepted:
-        run.obey("promote")
+        run.apply_command("promote")
     calls = FAILING if is_accepted else WELL
     assert run.wait(1_500, calls, calls) == ("done", 100)
 
@@ -618,7 +618,7 @@ def test_losing_the_old_version_does_not_skip_a_confirmation() -> None:
     run = Run(steps=[5, "confirm"])
     run.wait(60, before=SOUND)
     assert run.wait(1_000, WELL, Calls(), old=0, before=SOUND) == ("watching", 100)
-    run.obey("promote")
+    run.apply_command("promote")
     assert run.wait(30, old=0) == ("done", 100)
 
 
@@ -682,7 +682,7 @@ def test_weights_follow_the_steps_and_marks_are_taken_back() -> None:
     run.wait(100)
     assert marked(run.rollout, instances)["a:3"] == (True, 50)
     assert run.wait(200) == ("watching", 100)
-    run.obey("promote")
+    run.apply_command("promote")
     assert [*marked(run.rollout, instances).values()] == [
         *[(False, 100)] * 2,
         (True, 100),
@@ -694,7 +694,7 @@ def test_weights_follow_the_steps_and_marks_are_taken_back() -> None:
 
 def test_the_only_healthy_version_is_never_disabled() -> None:
     run = Run()
-    run.obey("abort")
+    run.apply_command("abort")
     instances = [instance(1, "v1"), instance(2, "v2")]
     assert marked(run.rollout, instances)["a:2"] == (False, 100)
     instances[0] = replace(instances[0], healthy=False)
@@ -704,7 +704,7 @@ def test_the_only_healthy_version_is_never_disabled() -> None:
 def test_a_rolled_back_version_stays_out_until_it_is_admitted() -> None:
     """That includes instances that are not healthy yet, and an old version that was replaced."""
     run = Run()
-    run.obey("abort")
+    run.apply_command("abort")
     with pytest.raises(RevisionConflictError, match="let it end first"):
         machine.admit(run.rollout, "")
     assert run.wait(20, new=0) == ("rolled-back", 0)
@@ -726,7 +726,7 @@ def test_a_rolled_back_version_stays_out_until_it_is_admitted() -> None:
 def test_the_retired_version_is_the_last_resort_before_one_that_was_rolled_back() -> None:
     run = Run()
     run.rollout.marks = run.rollout.marks._replace(kept_out=["bad"])
-    run.obey("promote-all")
+    run.apply_command("promote-all")
     assert run.wait(2_000)[0] == "done"
     run.rollout.marks = run.rollout.marks._replace(is_tidy=True)
     instances = [instance(1, "v1"), instance(2, "v2"), instance(3, "bad")]
@@ -737,7 +737,7 @@ def test_the_retired_version_is_the_last_resort_before_one_that_was_rolled_back(
 
 def test_a_rollback_that_an_older_node_has_stored_is_kept_out_too() -> None:
     run = Run()
-    run.obey("abort")
+    run.apply_command("abort")
     older = record_of(run.rollout).model_dump(exclude={"kept_out"})
     run.rollout = state_of(RolloutRecord.model_validate(older))
     run.wait(10)
@@ -746,7 +746,7 @@ def test_a_rollback_that_an_older_node_has_stored_is_kept_out_too() -> None:
 
 def test_lanes_and_copies_of_other_sites_are_neither_counted_nor_marked() -> None:
     run = Run()
-    run.obey("abort")
+    run.apply_command("abort")
     others = [{"lane": "test"}, {"ssg-origin": "site/east"}]
     instances = [instance(1, "v1"), instance(2, "v2")]
     instances += [
@@ -882,7 +882,7 @@ def test_a_hotfix_is_not_blamed_for_the_failures_that_it_has_not_ended_yet() -> 
 def test_the_owner_can_go_on_without_a_caller() -> None:
     run = Run(steps=[50])
     assert beside(run, 60, broken) == ("withdrawn", 0)
-    run.obey("promote")
+    run.apply_command("promote")
     assert beside(run, 1_500, broken) == ("done", 100)
 
 
@@ -904,7 +904,7 @@ def test_each_critical_alarm_holds_a_step_until_it_ends_or_is_accepted() -> None
         assert machine.is_stalled(run.rollout, run.now_ms)
         told.add(observer.stalled_step(run.rollout))
         if episode == 1:
-            run.obey("promote")
+            run.apply_command("promote")
     alarms.pop()
     assert (run.wait(1_500), len(told)) == (("done", 100), 2)
     assert "billing/errors" in " ".join(summary.notes(run.rollout))

@@ -15,7 +15,7 @@ import pytest
 from ssgovern.capabilities.rollouts import summary, wording
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.record import RolloutRecord, record_of, state_of
 from ssgovern.capabilities.rollouts.states import machine
@@ -108,14 +108,16 @@ def test_a_rollout_of_an_earlier_release_is_judged_to_its_end(
         counts, old = [], 0 if rollout.is_alone else 2
         for now_ms in range(rollout.since_ms, rollout.since_ms + 600_000, 10_000):
             if rollout.state == "held":
-                machine.obey(rollout, "promote", "bob", now_ms)
+                machine.apply_command(rollout, "promote", "bob", now_ms)
             sides = (
                 calls if rollout.percent else Calls(),
                 WELL if rollout.percent < 100 else Calls(),
             )
             counts.append(Interval(now_ms, *sides))
             old = 2 if rollout.is_decided else old
-            machine.advance(rollout, Seen(now_ms + 10_000, 2, old, None, counts, before=before))
+            machine.advance(
+                rollout, RoundObservation(now_ms + 10_000, 2, old, None, counts, before=before)
+            )
         assert rollout.state == end, rollout.events
 
 

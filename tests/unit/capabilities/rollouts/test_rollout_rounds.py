@@ -13,7 +13,7 @@ import pytest
 from support.rollout_walks import Walk
 
 from ssgovern.capabilities.rollouts.judging import caller_blame
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.record import RolloutRecord, record_of, state_of
 from ssgovern.capabilities.rollouts.states import machine, steering, takeover, transitions
@@ -50,7 +50,7 @@ def play_round(walk: Walk, record: Any) -> Any:
             "calls", "alarm-{} {}".format(*seen["doubtful"])
         )
         sides = steering.sides_of(rollout, walk.instances)
-        round_.advance(Seen(walk.now_ms, *map(len, sides), **seen))
+        round_.advance(RoundObservation(walk.now_ms, *map(len, sides), **seen))
     effects, after = round_.finish(""), stored(rollout)
     changes = [mark for mark in effects if not isinstance(mark, Effect)]
     awaits_rule = round_.is_idle and changes and "takeover" in record.keys() - after.keys()
@@ -78,7 +78,7 @@ def play(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
                 if command == "admit":
                     machine.admit(rollout, "")
                 else:
-                    machine.obey(rollout, command, "bob", walk.now_ms)
+                    machine.apply_command(rollout, command, "bob", walk.now_ms)
                 record = stored(rollout)
         record = play_round(walk, record)
 

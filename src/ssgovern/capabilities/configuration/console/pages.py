@@ -96,7 +96,7 @@ class Content(NamedTuple):
     """The encoding detected for content that is not UTF-8 text; otherwise empty."""
 
 
-class Overtaken(NamedTuple):
+class MergedEdit(NamedTuple):
     """An edit merged with what was published while it was made."""
 
     theirs: Diff
@@ -116,7 +116,7 @@ class _Review(NamedTuple):
     keeps_content: bool
     began: int
     seen: str
-    overtaken: Overtaken | None
+    overtaken: MergedEdit | None
 
 
 def add(site: Site) -> None:
@@ -394,7 +394,7 @@ class ConfigPages:
         began: int,
         present: pb.ConfigVersion,
         wanted: pb.ConfigVersion,
-    ) -> Overtaken | None:
+    ) -> MergedEdit | None:
         """Merge an edit of version `began` with the present one; None if either is no text."""
         try:
             base = await self._stored(call).version(key, began) if began else pb.ConfigVersion()
@@ -409,7 +409,7 @@ class ConfigPages:
             _ASKER, merge, old["content"], mine["content"], theirs["content"]
         )
         fields["version"] = str(present.version)
-        return Overtaken(await self._compare(old["content"], theirs["content"]), fields, conflicts)
+        return MergedEdit(await self._compare(old["content"], theirs["content"]), fields, conflicts)
 
     async def act(self, call: ConsoleCall) -> Response:
         """Publish, restore or delete, or act on a trial."""

@@ -17,7 +17,7 @@ from ssgovern.model.topics import SCHEMA
 from ssgovern.sdk.configuration.values import ChangeWarning
 
 
-class Surroundings(NamedTuple):
+class RelatedVersions(NamedTuple):
     """The compiled forms of the versions in force (present and on trial) around a new version."""
 
     stored: Sequence[bytes]
@@ -52,7 +52,7 @@ class ItemFormat(NamedTuple):
     """Returns the compiled form of an item's content, or raises InvalidArgumentError."""
     is_long: Callable[[bytes, Sequence[bytes]], bool]
     """Whether compiling may be slow, and so must run off the event loop."""
-    demands: Callable[[ServiceKey, bytes, Surroundings], list[Demand]] | None = None
+    demands: Callable[[ServiceKey, bytes, RelatedVersions], list[Demand]] | None = None
     """Returns the rights that a content needs on the things that it names, or raises as `compile`.
 
     A publisher with `config-publish` on everything is not asked for any.

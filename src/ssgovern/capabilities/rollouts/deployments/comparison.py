@@ -16,7 +16,7 @@ from ssgovern.capabilities.rollouts.judging import baseline, resources
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, CallerWatch
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, CallSum
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import Alone, Rollout, RolloutEvent, RolloutPlan
 from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.capabilities.rollouts.steps import ALL, LAST
@@ -83,12 +83,13 @@ class DeploymentComparison:
         is_due = start_ms >= rollout.since_ms + _SECOND_LOOK_MS
         has_calls = interval.new.total or interval.new.count("waiting")
         if rollout.state == "preparing" and (is_due if rollout.strikes else has_calls):
-            seen = Seen(start_ms, instances, 0, before=self.before)
+            seen = RoundObservation(start_ms, instances, 0, before=self.before)
             machine.advance(rollout, seen._replace(caller_baselines=self.caller_watch))
         if rollout.state == "watching":
             complete_ms = self.through_ms + limits.ROLLOUT_LAG_MS
             machine.advance(
-                rollout, Seen(complete_ms, instances, 0, counts=[interval], callers=callers)
+                rollout,
+                RoundObservation(complete_ms, instances, 0, counts=[interval], callers=callers),
             )
         if rollout.is_decided or start_ms >= rollout.setup.started_ms + limits.DEPLOYMENT_JUDGED_MS:
             self._conclude()

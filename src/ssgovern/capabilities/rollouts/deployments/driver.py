@@ -131,7 +131,7 @@ class DeploymentDriver:
                 await self._review(key, watch, newest.rollout if newest else None)
             is_bad = deployment.verdict == model.WORSE or deployment.callers
             if is_bad and deployment.verdict != was.verdict:
-                await in_time(self._observer.tell_worse(key, deployment, self._wall_ms()))
+                await in_time(self._observer.notify_worse(key, deployment, self._wall_ms()))
             if deployment != was:
                 await self._ledger.store(key, deployment)
 

@@ -13,8 +13,8 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import judge, signals
 from ssgovern.capabilities.rollouts.judging.intervals import (
     SLOW_WHILE_COLD,
-    Circumstances,
     Interval,
+    IntervalContext,
     slower_than,
     traded,
 )
@@ -103,7 +103,7 @@ def tally_against(before: Sequence[Interval], from_ms: int) -> Tally:
     """Return a tally that compares the calls from `from_ms` on with these, route by route too."""
     tally = Tally(baseline_until_ms=before[-1].start_ms + limits.ROLLOUT_INTERVAL_MS)
     for interval in before:
-        judge.add(tally, interval, Circumstances())
+        judge.add(tally, interval, IntervalContext())
     tally.through_ms = max(tally.through_ms, from_ms)
     return tally
 

@@ -11,7 +11,7 @@ from ssgovern.capabilities.rollouts.judging import callers, signals
 from ssgovern.capabilities.rollouts.judging.baseline import PROMPT_MS
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch, WatchedCaller
 from ssgovern.capabilities.rollouts.judging.intervals import aligned
-from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation, Verdict
 from ssgovern.capabilities.rollouts.model import HarmedCaller, Rollout
 from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
@@ -38,7 +38,7 @@ def counted_through_ms(rollout: Rollout) -> int | None:
     return max(watch.through_ms, aligned(rollout.shifted_ms))
 
 
-def weigh(rollout: Rollout, seen: Seen) -> Verdict | None:
+def weigh(rollout: Rollout, seen: RoundObservation) -> Verdict | None:
     """Add the callers' new counts; return a suspicion if one of them is worse."""
     if not (watch := rollout.caller_watch) or not rollout.percent:
         return None
@@ -96,7 +96,7 @@ def lacks_callers(rollout: Rollout) -> Wait | None:
     return None
 
 
-def weigh_recovery(rollout: Rollout, watch: CallerWatch, seen: Seen) -> Verdict | Wait:
+def weigh_recovery(rollout: Rollout, watch: CallerWatch, seen: RoundObservation) -> Verdict | Wait:
     """Watch whether the suspects recover without the new version, and how soon."""
     most = max(watch.callers[name].withdrawals for name in watch.suspects)
     if most >= _OWN_WITHDRAWALS_MAX or watch.withdrawals >= _WITHDRAWALS_MAX:

@@ -13,14 +13,14 @@ from ssgovern.capabilities.rollouts.judging.baseline import PROMPT_MS
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch
 from ssgovern.capabilities.rollouts.judging.intervals import (
     WARM_UP_CALLS,
-    Circumstances,
     Interval,
+    IntervalContext,
     Strike,
     aligned,
 )
 from ssgovern.capabilities.rollouts.judging.signals import SIGNALS, SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, Tally
-from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation, Verdict
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.steps import ALL, splits_traffic
 from ssgovern.capabilities.rollouts.waits import NO_WAIT, Wait, WaitKind
@@ -33,7 +33,7 @@ _WITHDRAWALS_MAX = 3
 """After so many for harm to both versions, a person decides whether users meet it again."""
 
 
-def note(rollout: Rollout, seen: Seen) -> None:
+def note(rollout: Rollout, seen: RoundObservation) -> None:
     """Store the baselines and the alarms, which count in every state."""
     if rollout.baseline is None and seen.before is not None:
         rollout.baseline = baseline.frozen(seen.before)
@@ -51,7 +51,7 @@ def position(rollout: Rollout) -> tuple[object, ...]:
     return rollout.tally.through_ms, whole.through_ms, *of_callers
 
 
-def weigh(rollout: Rollout, seen: Seen) -> Verdict | None:
+def weigh(rollout: Rollout, seen: RoundObservation) -> Verdict | None:
     """Add the new counts; return the first verdict against the new version, if there is one."""
     if finding := resources.first_finding(seen.processes, rollout.plan.ignore):
         # It took minutes to show, and a second try would begin with the memory that is used up.
@@ -66,7 +66,7 @@ def weigh(rollout: Rollout, seen: Seen) -> Verdict | None:
     )
 
 
-def _weigh_versions(rollout: Rollout, seen: Seen) -> Verdict | None:
+def _weigh_versions(rollout: Rollout, seen: RoundObservation) -> Verdict | None:
     """Compare the new version with the old one."""
     strike, tally = _add_counts(rollout, seen, seen.counts or ())
     # A loss that hits the old version too, as a failed machine room does, blames neither.
@@ -89,7 +89,7 @@ def _weigh_versions(rollout: Rollout, seen: Seen) -> Verdict | None:
 
 
 def _add_counts(
-    rollout: Rollout, seen: Seen, counts: Sequence[Interval]
+    rollout: Rollout, seen: RoundObservation, counts: Sequence[Interval]
 ) -> tuple[Strike | None, Tally]:
     """Add complete intervals to the tally. Incomplete ones can strike, but are not kept."""
     tally = rollout.tally
@@ -151,14 +151,14 @@ def _note_calls(rollout: Rollout, interval: Interval) -> None:
         rollout.evidence = rollout.evidence._replace(is_worker=True)
 
 
-def circumstances(rollout: Rollout) -> Circumstances:
+def circumstances(rollout: Rollout) -> IntervalContext:
     plan = rollout.plan
     # A few sticky users, or a balancer's hash, may all choose the old version.
     is_drawn = rollout.percent == ALL or not (rollout.sticky or plan.config)
     has_slow_callers = any(warning.kind == "callers" for warning in rollout.setup.warnings)
     has_steps = bool(plan.config) or splits_traffic(plan.steps)
     was_withdrawn = any(event.sign == "slow" for event in rollout.events)
-    return Circumstances(
+    return IntervalContext(
         new_instances=rollout.fleet.running_new or 1,
         old_instances=rollout.fleet.running_old or rollout.fleet.old_instances or 1,
         ignored=plan.ignore,
@@ -195,7 +195,7 @@ def _excused(rollout: Rollout, tally: Tally, end_ms: int) -> list[SignalName]:
     return excused
 
 
-def _weigh_service(rollout: Rollout, seen: Seen) -> Verdict | None:
+def _weigh_service(rollout: Rollout, seen: RoundObservation) -> Verdict | None:
     """Compare both versions together with the baseline."""
     # A worker's instances cannot be withdrawn to see whether that helps.
     whole = rollout.baseline
@@ -219,7 +219,7 @@ def _weigh_service(rollout: Rollout, seen: Seen) -> Verdict | None:
     return Verdict("suspicion", whole.harm, counts, is_shared=True)
 
 
-def _weigh_readers(rollout: Rollout, seen: Seen) -> Verdict | None:
+def _weigh_readers(rollout: Rollout, seen: RoundObservation) -> Verdict | None:
     """Look for harm to the other services that read the item."""
     if uncalled := {name for name, reader in seen.readers.items() if not reader.before.calls}:
         unwatched = sorted({*rollout.evidence.unwatched, *uncalled})
@@ -231,7 +231,7 @@ def _weigh_readers(rollout: Rollout, seen: Seen) -> Verdict | None:
     return None
 
 
-def weigh_recovery(rollout: Rollout, whole: Baseline, seen: Seen) -> Wait:
+def weigh_recovery(rollout: Rollout, whole: Baseline, seen: RoundObservation) -> Wait:
     """Watch whether the harm to both versions ends without the new one, and how soon."""
     if whole.withdrawals >= _WITHDRAWALS_MAX:
         return Wait(WaitKind.HARMED_AGAIN)
@@ -246,7 +246,7 @@ def weigh_recovery(rollout: Rollout, whole: Baseline, seen: Seen) -> Wait:
     return Wait(WaitKind.UNRECOVERED if is_late else WaitKind.RECOVERY)
 
 
-def _complete(seen: Seen, from_ms: int) -> list[Interval]:
+def _complete(seen: RoundObservation, from_ms: int) -> list[Interval]:
     last_ms = seen.now_ms - limits.ROLLOUT_LAG_MS - limits.ROLLOUT_INTERVAL_MS
     return [interval for interval in seen.counts or () if from_ms <= interval.start_ms <= last_ms]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import baseline, judge, routes, warm_up
 from ssgovern.capabilities.rollouts.judging.evidence import NO_CALLS_MS, circumstances
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.steps import ALL, splits_traffic
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
@@ -78,7 +78,7 @@ def _doubt(rollout: Rollout, *, may_widen: bool, is_quiet: bool) -> Wait | None:
     return Wait(WaitKind.WARMING) if is_cold else None
 
 
-def lacks_readers(rollout: Rollout, seen: Seen) -> Wait | None:
+def lacks_readers(rollout: Rollout, seen: RoundObservation) -> Wait | None:
     """Return why the readers of an item keep a step from passing."""
     if rollout.percent == ALL and not rollout.plan.watch_s:
         return None

@@ -45,7 +45,7 @@ class Interval(NamedTuple):
         return self.whole or CallSum.of(self.new, self.old).as_calls()
 
 
-class Circumstances(NamedTuple):
+class IntervalContext(NamedTuple):
     """What the judge has to know about an interval besides its counts."""
 
     new_instances: int = 1

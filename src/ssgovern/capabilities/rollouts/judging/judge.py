@@ -16,8 +16,8 @@ from ssgovern.capabilities.rollouts.judging.intervals import (
     SLOW,
     SLOW_WHILE_COLD,
     WARM_UP_CALLS,
-    Circumstances,
     Interval,
+    IntervalContext,
     RouteCalls,
     Strike,
     slower_than,
@@ -39,7 +39,7 @@ _ENDED_WEIGHT = 4
 _SILENCE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
 
 
-def add(tally: Tally, interval: Interval, given: Circumstances) -> Strike | None:
+def add(tally: Tally, interval: Interval, given: IntervalContext) -> Strike | None:
     """Add an interval; return why the new version must lose its traffic, if it must."""
     tally.through_ms = interval.start_ms + limits.ROLLOUT_INTERVAL_MS
     if tally.through_ms <= tally.baseline_until_ms:
@@ -97,7 +97,7 @@ def is_idle(tally: Tally) -> bool:
     return tally.missed_jobs >= _MISSED_CALLS
 
 
-def looks_worse(tally: Tally, given: Circumstances, enough: int) -> bool:
+def looks_worse(tally: Tally, given: IntervalContext, enough: int) -> bool:
     """Whether fewer than `enough` calls speak against the new version, but prove nothing."""
     usual, given = _usual(tally), given._replace(is_worker=False)
     for signal in signals.SIGNALS:
@@ -111,7 +111,7 @@ def looks_worse(tally: Tally, given: Circumstances, enough: int) -> bool:
     return False
 
 
-def may_be_slow(tally: Tally, given: Circumstances, enough: int) -> bool:
+def may_be_slow(tally: Tally, given: IntervalContext, enough: int) -> bool:
     """Whether the new version looks slow, and has not had `enough` calls since it is warm."""
     if "slow" in given.ignored or (usual := _usual(tally)).timed < _LATENCY_CALLS_MIN:
         return False
@@ -122,7 +122,7 @@ def may_be_slow(tally: Tally, given: Circumstances, enough: int) -> bool:
 # --- counting ------------------------------------------------------------------------------
 
 
-def _add_to_baseline(tally: Tally, interval: Interval, given: Circumstances) -> None:
+def _add_to_baseline(tally: Tally, interval: Interval, given: IntervalContext) -> None:
     if not (tally.old.calls or tally.passed.calls or given.is_worker):
         tally.baseline_intervals, tally.baseline_has_gaps = 0, False
     if not tally.baseline_intervals:
@@ -137,7 +137,7 @@ def _add_to_baseline(tally: Tally, interval: Interval, given: Circumstances) -> 
     tally.baseline_has_gaps |= not (interval.old.total or has_passed)
 
 
-def _add_to_totals(tally: Tally, interval: Interval, given: Circumstances) -> None:
+def _add_to_totals(tally: Tally, interval: Interval, given: IntervalContext) -> None:
     new, old = interval.new, interval.old
     tally.new.add(new)
     tally.calm_calls += new.total
@@ -169,7 +169,7 @@ def _usual(tally: Tally) -> CallSum:
 
 
 def _count_slow(
-    tally: Tally, interval: Interval, usual: CallSum, unknown: RouteCalls, given: Circumstances
+    tally: Tally, interval: Interval, usual: CallSum, unknown: RouteCalls, given: IntervalContext
 ) -> tuple[CallSum, CallSum]:
     """Count an interval's slow calls; return its new calls, and those to compare them with.
 
@@ -206,7 +206,7 @@ def _has_signs(tally: Tally) -> bool:
 
 
 def _comparison(
-    tally: Tally, signal: Signal, new: CallSum, old: CallSum, given: Circumstances
+    tally: Tally, signal: Signal, new: CallSum, old: CallSum, given: IntervalContext
 ) -> Comparison:
     def side(calls: CallSum, instances: int) -> Side:
         bad, total = calls.bad(signal.name), calls.calls
@@ -229,7 +229,7 @@ def _comparison(
     )
 
 
-def _expected(tally: Tally, interval: Interval, usual: CallSum, given: Circumstances) -> float:
+def _expected(tally: Tally, interval: Interval, usual: CallSum, given: IntervalContext) -> float:
     """Return how many calls the new version's share should have brought in an interval."""
     if not given.is_drawn:
         return 0.0
@@ -240,7 +240,7 @@ def _expected(tally: Tally, interval: Interval, usual: CallSum, given: Circumsta
 
 
 def _weigh_silence(
-    tally: Tally, interval: Interval, usual: CallSum, given: Circumstances, expected: float
+    tally: Tally, interval: Interval, usual: CallSum, given: IntervalContext, expected: float
 ) -> Strike | None:
     """Count the calls that the new version should have completed; strike if too many are late."""
     ended = interval.new.total

@@ -18,8 +18,8 @@ from ssgovern.capabilities.rollouts.judging import signals, warm_up
 from ssgovern.capabilities.rollouts.judging.intervals import (
     SLOW_ON_ROUTE,
     SLOW_WHILE_COLD,
-    Circumstances,
     Interval,
+    IntervalContext,
     RouteCalls,
     Strike,
     slower_than,
@@ -54,7 +54,7 @@ def add_history(tally: Tally, interval: Interval) -> None:
         _add_old(tally.routes[key], calls.old)
 
 
-def add(tally: Tally, interval: Interval, given: Circumstances) -> RouteCalls:
+def add(tally: Tally, interval: Interval, given: IntervalContext) -> RouteCalls:
     """Add and score an interval. Return its calls to routes that the old version does not serve."""
     tally.routes_from_ms = tally.routes_from_ms or interval.start_ms
     rows, unknown = _add_rows(tally, interval)
@@ -88,7 +88,7 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> RouteCalls:
     return unknown
 
 
-def weigh(tally: Tally, given: Circumstances) -> Strike | None:
+def weigh(tally: Tally, given: IntervalContext) -> Strike | None:
     """Lower the scores that a warm-up excuses; return a strike if another is high enough."""
     # Each route is one more chance of a false strike, so the score needed grows with their number.
     needed = signals.STRIKE * max(1, len(tally.routes) - 1)
@@ -206,7 +206,7 @@ def _add_old_calls(
     return {signal: bad / (total or 1) for signal, bad in beyond.items()}
 
 
-def _ratio(interval: Interval, given: Circumstances) -> float:
+def _ratio(interval: Interval, given: IntervalContext) -> float:
     """Return how many calls the new version should have had for each call of the old one."""
     seen = interval.new.total / (interval.old.total or 1)
     return min(seen, given.share / (1 - given.share)) if given.share < 1 else seen
@@ -215,7 +215,9 @@ def _ratio(interval: Interval, given: Circumstances) -> float:
 # --- judging -------------------------------------------------------------------------------
 
 
-def _odds(signal: Signal, key: str, route: RouteSum, outage: float, given: Circumstances) -> float:
+def _odds(
+    signal: Signal, key: str, route: RouteSum, outage: float, given: IntervalContext
+) -> float:
     """Return the tolerated odds that a new call to a route has a signal's outcome."""
     old = route.old
     usual = (old.bad(signal.name) + 0.5) / (old.calls + 1) + traded(signal, route.new, old)

@@ -13,7 +13,7 @@ from ssgovern.capabilities.rollouts.model import Cause, CriticalAlarm, HarmedCal
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 
 
-class Seen(NamedTuple):
+class RoundObservation(NamedTuple):
     """What the driver observed in one round."""
 
     now_ms: int

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from ssgovern.capabilities.rollouts.judging.intervals import Circumstances
+from ssgovern.capabilities.rollouts.judging.intervals import IntervalContext
 from ssgovern.capabilities.rollouts.judging.tally import Tally
 
 TOTALS = ""
@@ -39,7 +39,7 @@ def add(tally: Tally, key: str, calls: int, slow: int) -> None:
     tally.trends[key] = parts
 
 
-def is_excused(tally: Tally, key: str, given: Circumstances) -> bool:
+def is_excused(tally: Tally, key: str, given: IntervalContext) -> bool:
     """Whether slow calls are no strike for now."""
     if given.step_ms is None or given.step_ms >= _FALLING_MS:
         return False
@@ -54,14 +54,14 @@ def is_excused(tally: Tally, key: str, given: Circumstances) -> bool:
     return _is_falling(parts) or (is_unclear and not given.was_slow)
 
 
-def may_widen(tally: Tally, given: Circumstances) -> bool:
+def may_widen(tally: Tally, given: IntervalContext) -> bool:
     """Whether a slow version gets one wider step, because a small share keeps a cache cold."""
     if tally.warming_share != given.share or given.was_slow:
         return False
     return not given.was_withdrawn or any(map(_is_falling, tally.trends.values()))
 
 
-def note_excuse(tally: Tally, given: Circumstances) -> None:
+def note_excuse(tally: Tally, given: IntervalContext) -> None:
     """Record the first share at which slow calls were excused."""
     tally.warming_share = tally.warming_share or given.share
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import evidence
 from ssgovern.capabilities.rollouts.judging.gates import QUIET_STEPS, STALLED_MS, lacks
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import Alone, Decided, Rollout, SideBySide
 from ssgovern.capabilities.rollouts.states.table import Transition
 from ssgovern.capabilities.rollouts.states.transitions import (
@@ -50,7 +50,7 @@ def go_alone(rollout: Rollout, now_ms: int) -> None:
     rollout.mode = Alone(rollout.mode.replaced_ms)
 
 
-def proceed_alone(rollout: Rollout, seen: Seen) -> None:
+def proceed_alone(rollout: Rollout, seen: RoundObservation) -> None:
     """Callers use the new version anyway, and only the time before can judge it."""
     now_ms, plan = seen.now_ms, rollout.plan
     is_forced = not plan.watch_s and any(event.cause == "promoted" for event in rollout.events)
@@ -82,7 +82,7 @@ def proceed_alone(rollout: Rollout, seen: Seen) -> None:
         rollout.wait = Wait(WaitKind.COUNTS, seen.blind)
 
 
-def _watch_alone(rollout: Rollout, seen: Seen) -> None:
+def _watch_alone(rollout: Rollout, seen: RoundObservation) -> None:
     now_ms, plan = seen.now_ms, rollout.plan
     maybe_renew_lease(rollout, seen)
     if verdict := evidence.weigh(rollout, seen):

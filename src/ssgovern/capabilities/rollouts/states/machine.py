@@ -21,7 +21,7 @@ from ssgovern.capabilities.rollouts.judging.gates import (
     lacks,
     lacks_readers,
 )
-from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation, Verdict
 from ssgovern.capabilities.rollouts.model import DOUBTFUL_PORTS, Cause, Decided, Rollout
 from ssgovern.capabilities.rollouts.states import in_place
 from ssgovern.capabilities.rollouts.states.table import Transition
@@ -70,14 +70,14 @@ def begin(rollout: Rollout, now_ms: int, by: str, cause: Cause = "") -> None:
 
 
 def needs_acknowledgement(rollout: Rollout) -> bool:
-    """Whether `advance` will look at `Seen.behind`."""
+    """Whether `advance` will look at `RoundObservation.behind`."""
     if isinstance(rollout.phase, Decided):
         return not (rollout.is_over or rollout.phase.acknowledged_ms)
     return rollout.state in ("starting", "shifting")
 
 
 def needs_counts(rollout: Rollout) -> bool:
-    """Whether `advance` will look at `Seen.counts`."""
+    """Whether `advance` will look at `RoundObservation.counts`."""
     return not rollout.is_decided and (not rollout.is_alone or rollout.state == "watching")
 
 
@@ -88,7 +88,7 @@ def counted_through_ms(rollout: Rollout) -> int:
 
 
 def needs_history(rollout: Rollout) -> bool:
-    """Whether `advance` will look at `Seen.before`."""
+    """Whether `advance` will look at `RoundObservation.before`."""
     if rollout.is_alone:
         return rollout.state == "preparing"
     has_begun = rollout.percent or rollout.tally.new.calls
@@ -96,7 +96,7 @@ def needs_history(rollout: Rollout) -> bool:
     return bool(has_begun) and is_unread and not rollout.is_decided
 
 
-def advance(rollout: Rollout, seen: Seen) -> None:
+def advance(rollout: Rollout, seen: RoundObservation) -> None:
     """Make at most one transition."""
     rollout.fleet = rollout.fleet._replace(running_new=seen.new, running_old=seen.old)
     assert rollout.state != "proposed", "nobody drives a rollout before its approval"
@@ -116,7 +116,7 @@ def advance(rollout: Rollout, seen: Seen) -> None:
         _advance_side_by_side(rollout, seen)
 
 
-def _advance_side_by_side(rollout: Rollout, seen: Seen) -> None:
+def _advance_side_by_side(rollout: Rollout, seen: RoundObservation) -> None:
     in_place.time_replacement(rollout, seen.now_ms)
     if in_place.is_left_alone(rollout, seen.now_ms):
         in_place.go_alone(rollout, seen.now_ms)
@@ -133,7 +133,7 @@ def _advance_side_by_side(rollout: Rollout, seen: Seen) -> None:
             _proceed(rollout, seen)
 
 
-def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
+def apply_command(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
     """Apply a person's command. Raises RevisionConflictError if it does not fit the state."""
     state, phase = rollout.state, rollout.phase
     if command == "abort" and state in ("reverting", "rolled-back"):
@@ -251,7 +251,7 @@ def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> Non
     prepare(rollout, Transition.SKIP, step, now_ms, "promoted", by)
 
 
-def _proceed(rollout: Rollout, seen: Seen) -> None:
+def _proceed(rollout: Rollout, seen: RoundObservation) -> None:
     now_ms, step = seen.now_ms, rollout.plan.steps[rollout.step]
     is_judged = step != LAST or rollout.plan.watch_s
     doubtful = rollout.report.cautions.get(DOUBTFUL_PORTS)
@@ -307,7 +307,7 @@ def _is_retry(rollout: Rollout) -> bool:
     return not rollout.percent and any(Share(event.percent) == step for event in rollout.events)
 
 
-def _pause(rollout: Rollout, seen: Seen) -> None:
+def _pause(rollout: Rollout, seen: RoundObservation) -> None:
     if seen.blind:
         rollout.wait = Wait(WaitKind.COUNTS, seen.blind)
     elif rollout.baseline and rollout.awaits_recovery:
@@ -324,7 +324,7 @@ def _pause(rollout: Rollout, seen: Seen) -> None:
         retry(rollout, seen.now_ms)
 
 
-def _leave(rollout: Rollout, phase: Decided, seen: Seen) -> None:
+def _leave(rollout: Rollout, phase: Decided, seen: RoundObservation) -> None:
     is_promoted = rollout.state == "retiring"
     winners, losers = (seen.new, seen.old) if is_promoted else (seen.old, seen.new)
     has_callers = not rollout.plan.config and losers

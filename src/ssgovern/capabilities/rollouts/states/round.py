@@ -11,7 +11,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from ssgovern.capabilities.rollouts.judging import evidence
-from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import DOUBTFUL_PORTS, Rollout
 from ssgovern.capabilities.rollouts.states import machine, steering, takeover
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, StoredDocument
@@ -81,7 +81,7 @@ class Round:
         """Whether the route, the marks and the trial are as the state calls for."""
         return not _plan_changes(copy(self._rollout), self._read)
 
-    def advance(self, seen: Seen) -> bool:
+    def advance(self, seen: RoundObservation) -> bool:
         """Make at most one transition; return whether its event has figures to add details to."""
         rollout = self._rollout
         _note_cautions(rollout, seen)
@@ -127,7 +127,7 @@ def _note_dubbo_ports(rollout: Rollout, read: RoundInput) -> None:
     rollout.report = rollout.report._replace(cautions=kept | added)
 
 
-def _note_cautions(rollout: Rollout, seen: Seen) -> None:
+def _note_cautions(rollout: Rollout, seen: RoundObservation) -> None:
     if any(interval.whole for interval in seen.counts or ()):
         rollout.caution("apportioned")
     if seen.caller_caution:

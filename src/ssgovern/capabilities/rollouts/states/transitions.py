@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import evidence
-from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
+from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation, Verdict
 from ssgovern.capabilities.rollouts.model import ROLLED_BACK, Cause, Rollout, RolloutEvent, moved
 from ssgovern.capabilities.rollouts.states.table import Transition
 from ssgovern.capabilities.rollouts.steps import ALL, Share, percentages
@@ -48,7 +48,7 @@ def act_on(rollout: Rollout, verdict: Verdict, now_ms: int) -> None:
         event.new_on_route, event.old_on_route = route.new.summary(), route.old.summary()
 
 
-def maybe_renew_lease(rollout: Rollout, seen: Seen) -> None:
+def maybe_renew_lease(rollout: Rollout, seen: RoundObservation) -> None:
     """Extend the new version's share, but only while its counts can be read."""
     until_ms = seen.now_ms + limits.ROLLOUT_LEASE_MS
     if seen.counts is not None and until_ms - rollout.running.until_ms >= limits.ROLLOUT_RENEWAL_MS:

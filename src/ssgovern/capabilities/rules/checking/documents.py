@@ -11,7 +11,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from ssgovern.bilingual import Language, Text
-from ssgovern.capabilities.configuration.validating.formats import ItemFormat, Surroundings
+from ssgovern.capabilities.configuration.validating.formats import ItemFormat, RelatedVersions
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.entries import check_entry
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
@@ -185,7 +185,7 @@ def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> byte
     return checked.canonical
 
 
-def _demands(key: ServiceKey, content: bytes, around: Surroundings) -> list[Demand]:
+def _demands(key: ServiceKey, content: bytes, around: RelatedVersions) -> list[Demand]:
     checked = _check_item(key, content)
     document = checked.document
     rivals = {name: _documents(versions) for name, versions in around.rivals.items()}

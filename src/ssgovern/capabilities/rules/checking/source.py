@@ -26,7 +26,7 @@ _QUOTE = "put a value that starts with '*', '!', '@' or '%' in quotes"
 _BOUNDARY = re.compile(r"^---(?=[ \t\n]|$)", re.MULTILINE)
 
 
-class Spot(NamedTuple):
+class SourceLocation(NamedTuple):
     """A place in a text. The line and the column count from 1, the offset from 0."""
 
     line: int
@@ -38,8 +38,8 @@ class Spot(NamedTuple):
 class SourceNode:
     """A scalar, list or mapping."""
 
-    start: Spot
-    end: Spot
+    start: SourceLocation
+    end: SourceLocation
     scalar: str | None = None
     is_plain: bool = False
     """True for a scalar without quotes, and for a collection without brackets."""
@@ -84,7 +84,7 @@ class SourceNode:
         return key if name else node
 
 
-def fault_at(spot: Spot, problem: str, **fields: str) -> InvalidArgumentError:
+def fault_at(spot: SourceLocation, problem: str, **fields: str) -> InvalidArgumentError:
     """Return the error for a problem at a place."""
     return InvalidArgumentError(
         InputProblem.AT(problem, line=spot.line, column=spot.column),
@@ -116,7 +116,9 @@ def read_yaml(
         raise fault_at(_spot(mark, first_line), problem) from None
     except yaml.reader.ReaderError as error:
         at = error.position
-        spot = Spot(text.count("\n", 0, at) + first_line, at - text.rfind("\n", 0, at), at)
+        spot = SourceLocation(
+            text.count("\n", 0, at) + first_line, at - text.rfind("\n", 0, at), at
+        )
         raise fault_at(spot, f"the character #x{error.character:04x} is not allowed") from None
 
 
@@ -137,8 +139,8 @@ def split_documents(text: str) -> Iterator[tuple[int, str]]:
         line, carried = line + text_so_far.count("\n"), ""
 
 
-def _spot(mark: Any, first_line: int) -> Spot:
-    return Spot(mark.line + first_line, mark.column + 1, mark.index)
+def _spot(mark: Any, first_line: int) -> SourceLocation:
+    return SourceLocation(mark.line + first_line, mark.column + 1, mark.index)
 
 
 class _EventReader:

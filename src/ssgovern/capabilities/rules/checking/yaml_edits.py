@@ -15,12 +15,12 @@ from typing import Any, NamedTuple
 
 import yaml  # type: ignore[import-untyped]
 
-from ssgovern.capabilities.rules.checking.source import SourceNode, Spot, read_yaml
+from ssgovern.capabilities.rules.checking.source import SourceLocation, SourceNode, read_yaml
 from ssgovern.errors import InvalidArgumentError
 
 _EDITS_MAX = 40
 _PLAIN = re.compile(r"[\w/][\w./%*-]*( [\w./%*-]+)*")
-_NOWHERE = Spot(0, 0, 0)
+_NOWHERE = SourceLocation(0, 0, 0)
 
 
 class _TextEdit(NamedTuple):

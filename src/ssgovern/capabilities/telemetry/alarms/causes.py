@@ -20,7 +20,7 @@ _NEARLY_ALL = 0.9
 _REQUESTS_MAX, _TRACES_MAX = 50, 5
 
 
-class Asker(Protocol):
+class TelemetryQuerier(Protocol):
     """Asks the collectors with somebody's rights."""
 
     now_ms: int
@@ -43,46 +43,50 @@ class CommonException(NamedTuple):
 
 
 def _around(
-    asker: Asker, alarm: AlarmFacts, fired_ms: int, before_ms: int = _AROUND_MS
+    querier: TelemetryQuerier, alarm: AlarmFacts, fired_ms: int, before_ms: int = _AROUND_MS
 ) -> dict[str, Any]:
-    until_ms = min(fired_ms + _AROUND_MS, asker.now_ms)
+    until_ms = min(fired_ms + _AROUND_MS, querier.now_ms)
     return query_range(alarm.namespace, fired_ms - before_ms, until_ms)
 
 
 async def involved_callees(
-    asker: Asker, alarm: AlarmFacts, fired_ms: int, *, may_trace: bool
+    querier: TelemetryQuerier, alarm: AlarmFacts, fired_ms: int, *, may_trace: bool
 ) -> set[str]:
     """Return the services that the failed calls reach, or for a latency alarm the slow ones."""
-    scope, service = _around(asker, alarm, fired_ms), alarm.service
+    scope, service = _around(querier, alarm, fired_ms), alarm.service
     route = alarm.subject if alarm.on == "route" else ""
     traced: dict[str, Any] = {"service": service, "limit": _REQUESTS_MAX}
-    callees = ranking.failing_callees(await asker.ask(ranking.graph_query(scope, service)), service)
+    callees = ranking.failing_callees(
+        await querier.ask(ranking.graph_query(scope, service)), service
+    )
     if not may_trace:
         return callees
     if alarm.metric in ("p50", "p95", "p99"):
-        tree = await asker.ask(queries.CallTreeQuery(**scope, **traced, route=route))
+        tree = await querier.ask(queries.CallTreeQuery(**scope, **traced, route=route))
         return ranking.slow_callees(tree) if tree.requests else callees
-    routes = await asker.ask(queries.BreakdownQuery(**scope, service=service, route=route))
+    routes = await querier.ask(queries.BreakdownQuery(**scope, service=service, route=route))
     # Few requests are sampled, so the route's earlier ones count too.
-    traced |= _around(asker, alarm, fired_ms, limits.ALARMS_CHANGES_MS)
+    traced |= _around(querier, alarm, fired_ms, limits.ALARMS_CHANGES_MS)
     for calls in ranking.failing_routes(routes.groups):
-        tree = await asker.ask(queries.CallTreeQuery(**traced, route=calls.name))
+        tree = await querier.ask(queries.CallTreeQuery(**traced, route=calls.name))
         callees |= ranking.callees_of(calls, tree)
     return callees
 
 
-async def origin_of_errors(asker: Asker, alarm: AlarmFacts, fired_ms: int) -> dict[str, str]:
+async def origin_of_errors(
+    querier: TelemetryQuerier, alarm: AlarmFacts, fired_ms: int
+) -> dict[str, str]:
     """Return a `callee` that fails too, and the `instance` and `version` with nearly all errors.
 
     An instance or a version that serves alone is left out.
     """
-    scope = _around(asker, alarm, fired_ms, _FAILING_MS)
-    graph = await asker.ask(ranking.graph_query(scope, alarm.service))
+    scope = _around(querier, alarm, fired_ms, _FAILING_MS)
+    graph = await querier.ask(ranking.graph_query(scope, alarm.service))
     chain = ranking.failure_chain(graph, alarm.service)
     origin = {"callee": chain[0]} if chain else {}
     scope |= {"service": alarm.service, "top": 2_000}
     for by in ("instance", "version") if alarm.on != "instance" else ():
-        groups = (await asker.ask(queries.BreakdownQuery(**scope, by=by))).groups
+        groups = (await querier.ask(queries.BreakdownQuery(**scope, by=by))).groups
         worst = max(groups, key=lambda group: group.errors, default=None)
         if worst is not None and worst.name and len(groups) > 1 and by != alarm.on:
             errors, calls = (
@@ -96,37 +100,39 @@ async def origin_of_errors(asker: Asker, alarm: AlarmFacts, fired_ms: int) -> di
 
 
 async def exceptions_behind(
-    asker: Asker, alarm: AlarmFacts, fired_ms: int
+    querier: TelemetryQuerier, alarm: AlarmFacts, fired_ms: int
 ) -> list[CommonException]:
     """Return the commonest exception of the callee where the failures begin, and the service's."""
-    own, of_callee = await _commonest(asker, alarm, fired_ms), None
+    own, of_callee = await _commonest(querier, alarm, fired_ms), None
     if alarm.metric == "error-ratio":
-        query = ranking.graph_query(_around(asker, alarm, fired_ms), alarm.service)
+        query = ranking.graph_query(_around(querier, alarm, fired_ms), alarm.service)
         # The last callee may be a database, which reports no exceptions.
-        for name in reversed(ranking.failure_chain(await asker.ask(query), alarm.service)):
+        for name in reversed(ranking.failure_chain(await querier.ask(query), alarm.service)):
             callee = AlarmFacts(namespace=alarm.namespace, service=name, name=alarm.name)
-            of_callee = of_callee or await _commonest(asker, callee, fired_ms)
+            of_callee = of_callee or await _commonest(querier, callee, fired_ms)
     return [exception for exception in (of_callee, own) if exception]
 
 
-async def _commonest(asker: Asker, alarm: AlarmFacts, fired_ms: int) -> CommonException | None:
+async def _commonest(
+    querier: TelemetryQuerier, alarm: AlarmFacts, fired_ms: int
+) -> CommonException | None:
     """Return the commonest exception in the error logs, or else in the latest failed traces."""
-    times = _around(asker, alarm, fired_ms)
+    times = _around(querier, alarm, fired_ms)
     scope: dict[str, Any] = times | {"service": alarm.service}
     if alarm.on in ("version", "instance"):
         scope[alarm.on] = alarm.subject
-    if logged := (await asker.ask(queries.LogSummaryQuery(**scope, level="error"))).exceptions:
+    if logged := (await querier.ask(queries.LogSummaryQuery(**scope, level="error"))).exceptions:
         name = logged[0].type
         search = str(SearchTerm("exception.type", name[:150]))
-        latest = await asker.ask(queries.LogsQuery(**scope, level="error", text=search, limit=1))
+        latest = await querier.ask(queries.LogsQuery(**scope, level="error", text=search, limit=1))
         message = "".join(log.attributes.get("exception.message", "") for log in latest.logs)
         link = {"service": alarm.service, "q": search, "range": "15m", "until": times["until"]}
         return CommonException(alarm.service, name, message, logged[0].lines, "/logs", link)
     route = alarm.subject if alarm.on == "route" else ""
     failed = queries.TracesQuery(**scope, route=route, failed=True, limit=_TRACES_MAX)
     thrown: list[CommonException] = []
-    for summary in (await asker.ask(failed)).traces:
-        trace = await asker.ask(queries.TraceQuery(**times, trace_id=summary.trace_id))
+    for summary in (await querier.ask(failed)).traces:
+        trace = await querier.ask(queries.TraceQuery(**times, trace_id=summary.trace_id))
         for span in (e for e in trace.spans if e.failed and e.service == alarm.service):
             fields = {key: text for e in span.events for key, text in e.attributes.items()}
             name = fields.get("exception.type") or span.attributes.get("error.type", "")

@@ -168,7 +168,7 @@ async def changes_before(
     if found.missing and not found.changes:
         raise UnavailableError(found.missing[0])
     suspects = list(filter(is_suspect, found.changes))
-    asker, alarm = _NodeAsker(service, cluster_client, wanted.at_ms), wanted.alarm
+    querier, alarm = _NodeAsker(service, cluster_client, wanted.at_ms), wanted.alarm
     involved, cleared, thrown = set[str](), set[str](), list[causes.CommonException]()
     origin: dict[str, str] = {}
     fired_ms = alarm.fired_ms if alarm else wanted.at_ms
@@ -176,14 +176,16 @@ async def changes_before(
         async with asyncio.timeout(_EVIDENCE_WAIT_MS / 1000):
             if any(wanted.service not in ranking.services_of(suspect) for suspect in suspects):
                 scope = query.model_dump(include={"namespace", "since", "until"})
-                graph = await asker.ask(ranking.graph_query(scope, wanted.service))
+                graph = await querier.ask(ranking.graph_query(scope, wanted.service))
                 cleared = set() if graph.missing else ranking.bystanders(graph, wanted.service)
                 involved = ranking.failing_callees(graph, wanted.service)
                 if alarm:
-                    involved = await causes.involved_callees(asker, alarm, fired_ms, may_trace=True)
+                    involved = await causes.involved_callees(
+                        querier, alarm, fired_ms, may_trace=True
+                    )
             if alarm and alarm.metric == "error-ratio":
-                origin = await causes.origin_of_errors(asker, alarm, fired_ms)
-                thrown = await causes.exceptions_behind(asker, alarm, fired_ms)
+                origin = await causes.origin_of_errors(querier, alarm, fired_ms)
+                thrown = await causes.exceptions_behind(querier, alarm, fired_ms)
     except (TimeoutError, SsGovernError) as error:
         _logger.info("an alarm's message about %s lacks evidence: %r", wanted.service, error)
     likely = ranking.likeliest(suspects, {wanted.service, *involved}, fired_ms)

@@ -13,7 +13,7 @@ _START_S = 5.0
 """A client that reads an item this soon has just started, and need not listen at all."""
 
 
-class Attention:
+class ListenerActivity:
     """What one connection has done about its items."""
 
     def __init__(self) -> None:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ssgovern.protocols.nacos import limits
 from ssgovern.protocols.nacos.followers import ListeningClient
-from ssgovern.protocols.nacos.grpc.listener_liveness import Attention
+from ssgovern.protocols.nacos.grpc.listener_liveness import ListenerActivity
 
 _VERSION = re.compile(r":v(\d{1,4})\.(\d{1,4})")
 
@@ -66,7 +66,7 @@ class NacosSession:
         self.client = client
         self.next_naming_s = 0.0
         """When to look again for the application of a client that has no name."""
-        self.attention = Attention()
+        self.attention = ListenerActivity()
         self.is_open = True
         self.heard_s = 0.0
         """When the client last made a call."""

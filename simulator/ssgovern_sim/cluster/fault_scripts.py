@@ -1,13 +1,13 @@
-"""Plots: short scripted fault sequences for a small cluster, each aimed at one situation.
+"""Fault scripts: short sequences of faults for a small cluster, each aimed at one situation.
 
-Some situations are so rare that thousands of random seeds miss them. A plot creates its situation
-deliberately: it waits for a condition, injects a fault, and waits again.
+Some situations are so rare that thousands of random seeds miss them. A fault script creates its
+situation deliberately: it waits for a condition, injects a fault, and waits again.
 
-A plot is a generator that yields seconds or `until(...)`. Its roles are one shard's primary, its
-replicas, and the controller. If the seed assigns these roles to nodes in a way that the plot cannot
-use, the plot raises `UnsuitableError` and another seed is tried.
+A fault script is a generator that yields seconds or `until(...)`. Its roles are one shard's
+primary, its replicas, and the controller. If the seed assigns these roles to nodes in a way that
+the fault script cannot use, it raises `UnsuitableError` and another seed is tried.
 
-A plot only requires that its waits succeed. Invariants are left to the checkers.
+A fault script only requires that its waits succeed. Invariants are left to the checkers.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from ssgovern_sim.cluster.scenario import ClusterScenario, scripted_cluster
 from ssgovern_sim.world.process import Process
 
 
-class Plot(NamedTuple):
+class FaultScript(NamedTuple):
     """A scenario and the steps to run in it."""
 
     scenario: Callable[[int], ClusterScenario]
@@ -453,27 +453,27 @@ def _idle_providers(seed: int) -> ClusterScenario:
     return scripted_cluster(seed, kinds, copies=3, min_in_sync=2, pace_s=1.0, services=2)
 
 
-PLOTS: dict[str, Plot] = {
-    "primary_cut_off": Plot(_readers, _primary_cut_off),
-    "back_in_another_session": Plot(_two_copies, _back_in_another_session),
-    "handed_over_unheard": Plot(_two_copies, _handed_over_unheard),
-    "minimum_not_reached": Plot(lambda seed: _two_copies(seed, 2), _loses_its_replica),
-    "only_copy": Plot(_two_copies, _loses_its_replica),
-    "alone_among_living": Plot(_five_nodes, _alone_among_living),
-    "late_replica": Plot(_two_copies, _late_replica),
-    "one_behind": Plot(lambda seed: _three_copies(seed, 1), _one_behind),
-    "power_cut_of_all": Plot(_three_copies, _power_cut_of_all),
-    "full_disks": Plot(_one_more, _full_disks),
-    "full_at_start": Plot(_one_more, _full_at_start),
-    "stuck_disk": Plot(_three_copies, _stuck_disk),
-    "slow_disk": Plot(_three_copies, _slow_disk),
-    "stands_still_often": Plot(_three_copies, _stands_still_often),
-    "slow_beginning": Plot(_two_copies, _slow_beginning),
-    "tail_of_an_epoch": Plot(_three_copies, _tail_of_an_epoch),
-    "mute_candidate": Plot(_one_more, _mute_candidate),
-    "sessions_change_hands": Plot(_keepers, _sessions_change_hands),
-    "session_lost_unnoticed": Plot(_providers, _session_lost_unnoticed),
-    "vanishes_under_idlers": Plot(_idlers, _vanishes_under_idlers),
-    "cut_off_under_idlers": Plot(_idle_providers, _cut_off_under_idlers),
-    "quiet_owner_vanishes": Plot(_idlers, _quiet_owner_vanishes),
+FAULT_SCRIPTS: dict[str, FaultScript] = {
+    "primary_cut_off": FaultScript(_readers, _primary_cut_off),
+    "back_in_another_session": FaultScript(_two_copies, _back_in_another_session),
+    "handed_over_unheard": FaultScript(_two_copies, _handed_over_unheard),
+    "minimum_not_reached": FaultScript(lambda seed: _two_copies(seed, 2), _loses_its_replica),
+    "only_copy": FaultScript(_two_copies, _loses_its_replica),
+    "alone_among_living": FaultScript(_five_nodes, _alone_among_living),
+    "late_replica": FaultScript(_two_copies, _late_replica),
+    "one_behind": FaultScript(lambda seed: _three_copies(seed, 1), _one_behind),
+    "power_cut_of_all": FaultScript(_three_copies, _power_cut_of_all),
+    "full_disks": FaultScript(_one_more, _full_disks),
+    "full_at_start": FaultScript(_one_more, _full_at_start),
+    "stuck_disk": FaultScript(_three_copies, _stuck_disk),
+    "slow_disk": FaultScript(_three_copies, _slow_disk),
+    "stands_still_often": FaultScript(_three_copies, _stands_still_often),
+    "slow_beginning": FaultScript(_two_copies, _slow_beginning),
+    "tail_of_an_epoch": FaultScript(_three_copies, _tail_of_an_epoch),
+    "mute_candidate": FaultScript(_one_more, _mute_candidate),
+    "sessions_change_hands": FaultScript(_keepers, _sessions_change_hands),
+    "session_lost_unnoticed": FaultScript(_providers, _session_lost_unnoticed),
+    "vanishes_under_idlers": FaultScript(_idlers, _vanishes_under_idlers),
+    "cut_off_under_idlers": FaultScript(_idle_providers, _cut_off_under_idlers),
+    "quiet_owner_vanishes": FaultScript(_idlers, _quiet_owner_vanishes),
 }

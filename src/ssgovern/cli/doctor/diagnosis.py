@@ -40,7 +40,7 @@ _OWN_SKEW_MS_MAX = 60_000
 
 
 @dataclass(slots=True)
-class Examination:
+class Diagnosis:
     """All that `doctor` has learnt. `status` and `health` are None if no node answered."""
 
     findings: list[Finding]
@@ -55,14 +55,14 @@ class Examination:
         return sum(finding.level != "advice" for finding in self.findings)
 
 
-async def examine(target: Target, depth: pb.HealthDepth) -> Examination:
+async def examine(target: Target, depth: pb.HealthDepth) -> Diagnosis:
     """Examine the cluster to which most of the target's addresses lead."""
     # An unreadable token is the caller's mistake, and must not count against the nodes.
     token_of(target.token, b"")
     given = await connectivity.reach_all(target, connectivity.given_addresses(target))
     clusters = Counter(result.cluster_id for result in given if not result.failed)
     if not clusters:
-        return Examination([replace(e.finding("given with --server"), level="bad") for e in given])
+        return Diagnosis([replace(e.finding("given with --server"), level="bad") for e in given])
     cluster_id = max(clusters, key=lambda cluster: (bool(cluster), clusters[cluster]))
     servers = [e.address for e in given if not e.failed and e.cluster_id == cluster_id]
     async with connected(replace(target, server=",".join(servers))) as registry:
@@ -86,7 +86,7 @@ async def examine(target: Target, depth: pb.HealthDepth) -> Examination:
     return found
 
 
-async def _ask_nodes(registry: Registry, depth: pb.HealthDepth) -> tuple[Examination, bool]:
+async def _ask_nodes(registry: Registry, depth: pb.HealthDepth) -> tuple[Diagnosis, bool]:
     denied = []
     try:
         answer = await ask_health(registry, depth)
@@ -108,11 +108,11 @@ async def _ask_nodes(registry: Registry, depth: pb.HealthDepth) -> tuple[Examina
     notes = {}
     if (age := backup_age(facts)) != "unknown":
         notes["backup"] = "none yet" if age == "never" else f"{span(age)} ago"
-    return Examination(findings, status, health, list(answer.reports), notes), not denied
+    return Diagnosis(findings, status, health, list(answer.reports), notes), not denied
 
 
 async def _check_contents(
-    registry: Registry, status: ClusterStatus, found: Examination
+    registry: Registry, status: ClusterStatus, found: Diagnosis
 ) -> list[Finding]:
     facts = facts_of(found.reports)
     times = [node.answered_ms for node in facts.values()] or [int(time.time() * 1000)]
