@@ -36,7 +36,7 @@ import ssgovern
 from ssgovern import CheckState, HealthCheck
 from ssgovern.capabilities.configuration.approval_switch import set_approval
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.wire.pb import transactions_pb2 as pb
 

@@ -16,8 +16,8 @@ import argon2
 import pytest
 from hypothesis import HealthCheck, settings
 
-from ssgovern.sdk.client.connecting.client_metadata import PROCESS_SERVICE
-from ssgovern.sdk.client.registering import stop_pause
+from ssgovern.sdk.client.connections.client_metadata import PROCESS_SERVICE
+from ssgovern.sdk.client.registrations import stop_pause
 
 pytest_plugins = ["support.attempts", "support.failures", "support.stages"]
 

@@ -12,7 +12,7 @@ import httpx
 
 from benchmarks.harness.contender import free_port
 from benchmarks.peers.gateways import KEY_FILTER, Launch, envoy_with
-from ssgovern.gateway.entries.admitting import SCRIPT
+from ssgovern.gateway.entries.admission import SCRIPT
 from ssgovern.gateway.entries.listeners import HOST_HEADER
 
 _EARLY = "early_header_mutation_extensions"

@@ -11,7 +11,7 @@ from benchmarks.company.plan import CompanyProgram
 from benchmarks.company.servers import Installation
 from benchmarks.harness.contender import HOST
 from benchmarks.harness.load import LoadError
-from ssgovern.sdk.client.connecting.shard_map import ClientMap
+from ssgovern.sdk.client.connections.shard_map import ClientMap
 from ssgovern.transport.tls import TlsError, TlsStream
 
 P = TypeVar("P", bound=asyncio.Protocol)

@@ -21,7 +21,7 @@ from benchmarks.harness.contender import HOST, Place, StartError, dying_with_us,
 from benchmarks.harness.nodes import is_balanced, is_whole
 from benchmarks.protocols.nacos_cases import port_pair
 from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.node.config.processes import PORT_STEP
 

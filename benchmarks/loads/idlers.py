@@ -18,15 +18,15 @@ from benchmarks.harness.contender import HOST, Address
 from benchmarks.harness.load import LoadError
 from benchmarks.harness.nodes import GROUP, NAMESPACE
 from ssgovern.model import Instance, NodeId, ServiceKey, instance_id, session_id_of, shard_of
-from ssgovern.sdk.client.connecting import addresses
-from ssgovern.sdk.client.connecting.heartbeats import (
+from ssgovern.sdk.client.connections import addresses
+from ssgovern.sdk.client.connections.heartbeats import (
     QUIET_BEATS_PER_REQUEST,
     HeartbeatKind,
     HeartbeatSchedule,
 )
-from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
-from ssgovern.sdk.client.connecting.shard_map import ClientMap
-from ssgovern.sdk.client.registering.owned_instances import registration
+from ssgovern.sdk.client.connections.node_ranking import NodeRanking
+from ssgovern.sdk.client.connections.shard_map import ClientMap
+from ssgovern.sdk.client.registrations.owned_instances import registration
 from ssgovern.transport.keepalive import start_keepalive
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import (

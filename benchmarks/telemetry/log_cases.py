@@ -67,7 +67,7 @@ def fill(directory: Path, lines: int) -> None:
 
 async def log_search(bench: Bench) -> list[Result]:
     """Searches through a node's HTTP API. The node and the collector share one core."""
-    from ssgovern.capabilities.telemetry.streaming import search_pages
+    from ssgovern.capabilities.telemetry.sliced_search import search_pages
 
     lines, directory = QUICK if bench.quick else FULL, bench.directory / "log-store"
     among, results = f"among {lines:,} lines", []

@@ -9,7 +9,7 @@ from typing import Any
 
 from benchmarks.company.plan import item_content
 from benchmarks.timings.sample import PORT, Sample, SampleService, for_all
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.transactions.client import Coordinator
 
 _SERVICE = SampleService(1)

@@ -24,7 +24,7 @@ from benchmarks.company.plan import (
 from benchmarks.company.servers import WAIT_S_MAX, Installation, installed_release, our_nodes
 from benchmarks.harness.contender import HOST, Place, free_port
 from benchmarks.harness.cpu import exact_cpu_s
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 PORT = 9
 """The port of every instance. Nothing calls one."""

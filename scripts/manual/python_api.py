@@ -10,9 +10,13 @@ import ssgovern
 from manual.tables import table
 
 _TOPICS = {
-    "Client": ("ssgovern.sdk.client.registry", "ssgovern.sdk.client.connecting"),
+    "Client": ("ssgovern.sdk.client.registry", "ssgovern.sdk.client.connections"),
     "Registering and discovering": (
-        *("ssgovern.sdk.client.registering", "ssgovern.sdk.client.following", "ssgovern.model"),
+        *(
+            "ssgovern.sdk.client.registrations",
+            "ssgovern.sdk.client.subscriptions",
+            "ssgovern.model",
+        ),
     ),
     "Configuration": ("ssgovern.sdk.configuration",),
     "Calls": ("ssgovern.sdk.calls", "ssgovern.sdk.hooks", "ssgovern.sdk.telemetry"),

@@ -59,26 +59,26 @@ if TYPE_CHECKING:
     )
     from ssgovern.sdk.calls.fallbacks import fallback
     from ssgovern.sdk.calls.limiters.keys import limit_key
-    from ssgovern.sdk.client.connecting.tls import Tls
-    from ssgovern.sdk.client.following.balancer import Strategy
-    from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
-    from ssgovern.sdk.client.operating.event_feed import EventFeed
-    from ssgovern.sdk.client.operating.observed import (
+    from ssgovern.sdk.client.admin.event_feed import EventFeed
+    from ssgovern.sdk.client.admin.observed import (
         Event,
         EventKind,
         EventPage,
         SessionPage,
         SessionStatus,
     )
-    from ssgovern.sdk.client.operating.subscribers import (
+    from ssgovern.sdk.client.admin.subscribers import (
         Delivery,
         Doubt,
         Release,
         ServiceSubscribers,
         Subscriber,
     )
-    from ssgovern.sdk.client.registering.registration import Registration
+    from ssgovern.sdk.client.connections.tls import Tls
+    from ssgovern.sdk.client.registrations.registration import Registration
     from ssgovern.sdk.client.registry import Registry, connect
+    from ssgovern.sdk.client.subscriptions.balancer import Strategy
+    from ssgovern.sdk.client.subscriptions.subscription import PrefixSubscription, Subscription
     from ssgovern.sdk.client.values import (
         Change,
         ClusterNode,
@@ -227,13 +227,13 @@ _EXPORTS = {
     ),
     "sdk.calls.fallbacks": "fallback",
     "sdk.calls.limiters.keys": "limit_key",
-    "sdk.client.connecting.tls": "Tls",
-    "sdk.client.following.balancer": "Strategy",
-    "sdk.client.following.subscription": "PrefixSubscription Subscription",
-    "sdk.client.operating.event_feed": "EventFeed",
-    "sdk.client.operating.observed": "Event EventKind EventPage SessionPage SessionStatus",
-    "sdk.client.operating.subscribers": "Delivery Doubt Release ServiceSubscribers Subscriber",
-    "sdk.client.registering.registration": "Registration",
+    "sdk.client.connections.tls": "Tls",
+    "sdk.client.subscriptions.balancer": "Strategy",
+    "sdk.client.subscriptions.subscription": "PrefixSubscription Subscription",
+    "sdk.client.admin.event_feed": "EventFeed",
+    "sdk.client.admin.observed": "Event EventKind EventPage SessionPage SessionStatus",
+    "sdk.client.admin.subscribers": "Delivery Doubt Release ServiceSubscribers Subscriber",
+    "sdk.client.registrations.registration": "Registration",
     "sdk.client.registry": "Registry connect",
     "sdk.client.values": (
         "Change ClusterNode ClusterStatus ConnectionState NodeStatus ServiceSummary ShardRow"

@@ -12,13 +12,13 @@ from typing import Any, Unpack, cast
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from ssgovern import blocking
-from ssgovern.sdk.client.connecting.client_metadata import service_of_run
-from ssgovern.sdk.client.registering.auto_registration import DRAIN_S
-from ssgovern.sdk.client.registering.listening import place_of
+from ssgovern.sdk.client.connections.client_metadata import service_of_run
+from ssgovern.sdk.client.registrations.auto_registration import DRAIN_S
+from ssgovern.sdk.client.registrations.listening_sockets import place_of
 from ssgovern.sdk.client.registry import connect
 from ssgovern.sdk.hooks.app_proxy import AppProxy
+from ssgovern.sdk.hooks.served_service import Options, ServedService
 from ssgovern.sdk.hooks.server_process import ServerProcess
-from ssgovern.sdk.hooks.serving import Options, ServedService
 from ssgovern.sdk.hooks.wsgi_auto_registration import WsgiAutoRegistration
 from ssgovern.sdk.hooks.wsgi_middleware import serve
 from ssgovern.sdk.telemetry.reporter import flush_reports

@@ -29,7 +29,7 @@ from support.ports import free_port
 import ssgovern
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument, check_text
 from ssgovern.capabilities.rules.enforcement.followers import unable_clients
-from ssgovern.capabilities.rules.java.checking import left_out
+from ssgovern.capabilities.rules.java.coverage import left_out
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.sdk.rules.enforcers.reports import ENFORCERS
 from ssgovern.sdk.rules.enforcers.support import Enforcer

@@ -23,7 +23,7 @@ from support.telemetry import Watched
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 pytestmark = pytest.mark.skipif(
     not all(is_installed(f"skywalking-{language}") for language in ("java", "node", "python")),

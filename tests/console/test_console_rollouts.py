@@ -25,7 +25,7 @@ import ssgovern.blocking
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -21,7 +21,7 @@ import ssgovern.blocking
 import ssgovern.httpx
 from ssgovern import Instance
 from ssgovern.capabilities.rules.console.fields import FORMS
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 Shot = Callable[[Page, str], None]
 Opened = Callable[..., Page]

@@ -26,7 +26,7 @@ from ssgovern.capabilities.transactions import progress
 from ssgovern.sdk.transactions import barrier
 from ssgovern.sdk.transactions.barrier_table import ending
 from ssgovern.sdk.transactions.client import Coordinator
-from ssgovern.sdk.transactions.initiating import Initiator
+from ssgovern.sdk.transactions.initiator import Initiator
 from ssgovern_sim.cluster.few_shards import few_shards
 from ssgovern_sim.world.runtime import SimRuntime
 from ssgovern_sim.world.world import World

@@ -6,10 +6,10 @@ import pytest
 from seed_search import SeedSearch
 
 from ssgovern.capabilities.configuration.log import FrozenItems, Items
-from ssgovern.capabilities.configuration.releasing import settling
-from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
+from ssgovern.capabilities.configuration.releasing import recovery
+from ssgovern.capabilities.configuration.releasing.participant import PreparedItems
 from ssgovern.model import LogPosition, Outcome
-from ssgovern.sdk.configuration import following
+from ssgovern.sdk.configuration import item_follower
 from ssgovern.sdk.configuration.config import Config
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern_sim.cluster.harness import simulate_cluster
@@ -62,13 +62,13 @@ def test_a_bug_in_releases_is_found(
     """The judges detect partial releases, undecided versions and permanently blocked items."""
     match bug:
         case "parts are used":
-            monkeypatch.setattr(following, "usable", lambda _used, pending, _: dict(pending))
+            monkeypatch.setattr(item_follower, "usable", lambda _used, pending, _: dict(pending))
         case "prepared is published":
             monkeypatch.setattr(PreparedItems, "_prepare", _uses_at_once)
         case "not locked":
             monkeypatch.setattr(PreparedItems, "find_prepared", lambda *_: None)
         case _:
-            monkeypatch.setattr(settling, "settle_releases", _never_settles)
+            monkeypatch.setattr(recovery, "settle_releases", _never_settles)
     search.find(_TWO_PUBLISHERS, _violation_of)
 
 

@@ -17,9 +17,9 @@ import pytest
 
 from ssgovern.core.controller.rows import PlacementRow
 from ssgovern.model import NodeId, ServiceKey, SessionId, shard_of
-from ssgovern.sdk.client.connecting.links import NodeLink
-from ssgovern.sdk.client.following.subscription import Subscription
+from ssgovern.sdk.client.connections.links import NodeLink
 from ssgovern.sdk.client.registry import Registry, connect
+from ssgovern.sdk.client.subscriptions.subscription import Subscription
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.node import Node
 from ssgovern_sim.cluster.few_shards import few_shards

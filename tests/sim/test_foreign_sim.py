@@ -11,7 +11,7 @@ import pytest
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import Registrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
 from ssgovern.server.api.foreign.port_topics import CachedServices, PortTopics, ServiceCache

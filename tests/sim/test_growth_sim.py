@@ -17,10 +17,10 @@ import pytest
 from support.homes import Program, key_of
 from support.pollers import PolledCluster, until, with_polled_cluster
 
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
-from ssgovern.sdk.client.connecting.links import IDLE_CLOSE_S
-from ssgovern.sdk.client.connecting.nodes import Nodes
-from ssgovern.sdk.client.following.watches import REBALANCE_LAST_S
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
+from ssgovern.sdk.client.connections.links import IDLE_CLOSE_S
+from ssgovern.sdk.client.connections.nodes import Nodes
+from ssgovern.sdk.client.subscriptions.watches import REBALANCE_LAST_S
 from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.api.native.server import NativeServer
 from ssgovern_sim.taps import Taps

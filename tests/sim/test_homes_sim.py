@@ -17,10 +17,10 @@ from ssgovern import limits
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import LogPosition, shard_of
 from ssgovern.model.topics import topic_of
-from ssgovern.sdk.client.connecting.links import IDLE_CLOSE_S
-from ssgovern.sdk.client.following.watch import ShardPattern
-from ssgovern.sdk.client.following.watches import REBALANCE_LAST_S
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.connections.links import IDLE_CLOSE_S
+from ssgovern.sdk.client.subscriptions.watch import ShardPattern
+from ssgovern.sdk.client.subscriptions.watches import REBALANCE_LAST_S
 from ssgovern_sim.cluster import home_mutants as mutants
 from ssgovern_sim.taps import Taps
 

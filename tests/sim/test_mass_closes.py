@@ -18,8 +18,8 @@ from support.marks import slow
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import Connection, ServerSession, SessionTable, SessionTiming
 from ssgovern.model import SessionId
-from ssgovern.sdk.client.following.subscription import Subscription
 from ssgovern.sdk.client.registry import connect
+from ssgovern.sdk.client.subscriptions.subscription import Subscription
 from ssgovern.server.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.session_driver import SessionDriver

@@ -19,9 +19,9 @@ import pytest
 import ssgovern
 from ssgovern.errors import NotFoundError
 from ssgovern.sdk.calls.governor import Governor
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
 from ssgovern.sdk.calls.target import CallTarget
-from ssgovern.sdk.client.following import cache
+from ssgovern.sdk.client.subscriptions import cache
 from ssgovern.sdk.rules.language.request import PlainRequest
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node

@@ -19,7 +19,7 @@ from support.pollers import PolledCluster, Poller, until, with_polled_cluster
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model.topics import topic_of
-from ssgovern.sdk.client.operating.subscribers import Delivery
+from ssgovern.sdk.client.admin.subscribers import Delivery
 from ssgovern_sim.cluster import wait_mutants as mutants
 from ssgovern_sim.cluster.harness import simulate_node
 from ssgovern_sim.cluster.mutants import ClusterMutant

@@ -12,7 +12,7 @@ import uvloop
 
 import ssgovern
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.server.service.access import new_token

@@ -8,9 +8,9 @@ from itertools import count
 
 import ssgovern
 from ssgovern.model import Instance, ServiceKey, shard_of
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
 from ssgovern.sdk.calls.subscriptions.rule_synchronizer import RuleSynchronizer
-from ssgovern.sdk.client.following.subscription import Subscription
+from ssgovern.sdk.client.subscriptions.subscription import Subscription
 from ssgovern.sdk.client.values import Change
 from support.pollers import PolledCluster
 from support.simulated_nodes import ADDRESSES

@@ -29,7 +29,7 @@ from ssgovern.bridges.migrate.sides.side import OldRegistryError
 from ssgovern.errors import NotFoundError
 from ssgovern.model import ServiceKey
 from ssgovern.protocols.nacos.names import NacosNames
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from support.forked import ForkedCommand, run_forked
 from support.migrating import wait_serving
 from support.nacos_clients import nacos_port

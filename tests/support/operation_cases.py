@@ -16,9 +16,9 @@ from typing import NamedTuple
 import ssgovern
 from ssgovern.capabilities.rollouts.model import RolloutPlan
 from ssgovern.capabilities.rollouts.record import RolloutRecord, state_of
-from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.capabilities.transactions.admin_client import TransactionOperator
+from ssgovern.sdk.client.admin.access import AccessAdministration as Access
 from ssgovern.sdk.client.capability import in_namespace
-from ssgovern.sdk.client.operating.access import AccessAdministration as Access
 from ssgovern.wire.pb import model_pb2, rollouts_pb2, telemetry_pb2
 from support.foreign import ADMIN
 from support.interfaces import Scene, Way, api, console, nacos_grpc, port, previewed, sdk, zookeeper

@@ -22,18 +22,18 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.model.authors import person_of
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.connecting.retries import RetrySchedule
-from ssgovern.sdk.client.following.watch import Reader, Target, Watch
-from ssgovern.sdk.client.operating.administration import status_from_wire
-from ssgovern.sdk.client.operating.audit import AuditPage
-from ssgovern.sdk.client.operating.observed import EventPage, SessionPage
-from ssgovern.sdk.client.operating.subscribers import (
+from ssgovern.sdk.client.admin.administration import status_from_wire
+from ssgovern.sdk.client.admin.audit import AuditPage
+from ssgovern.sdk.client.admin.observed import EventPage, SessionPage
+from ssgovern.sdk.client.admin.subscribers import (
     Delivery,
     Doubt,
     ServiceSubscribers,
     Subscriber,
 )
+from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.client.connections.retries import RetrySchedule
+from ssgovern.sdk.client.subscriptions.watch import Reader, Target, Watch
 from ssgovern.sdk.configuration.content import bytes_of
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.native import replies

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from ssgovern import limits
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.sdk.client.registry import connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.pb import model_pb2, native_pb2

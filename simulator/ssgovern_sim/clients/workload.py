@@ -16,9 +16,9 @@ from typing import TypeVar
 
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance, ServiceKey
-from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
-from ssgovern.sdk.client.registering.registration import Registration
+from ssgovern.sdk.client.registrations.registration import Registration
 from ssgovern.sdk.client.registry import Registry, connect
+from ssgovern.sdk.client.subscriptions.subscription import PrefixSubscription, Subscription
 from ssgovern.server.node.node import Node
 from ssgovern.wire.codec import instance_from_wire, key_to_wire
 from ssgovern.wire.pb import native_pb2

@@ -30,7 +30,7 @@ from ssgovern_sim.judges.sessions import SessionsJudge
 
 if TYPE_CHECKING:
     from ssgovern.core.registry.state import ShardState
-    from ssgovern.sdk.client.connecting.shard_map import ClientMap
+    from ssgovern.sdk.client.connections.shard_map import ClientMap
     from ssgovern.server.node.membership.metadata import Metadata
     from ssgovern_sim.cluster.scenario import ClusterScenario, NodePlan
     from ssgovern_sim.world.process import Process

@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from ssgovern.sdk.client.connecting.links import IDLE_CLOSE_S
-from ssgovern.sdk.client.following.watches import REBALANCE_LAST_S
+from ssgovern.sdk.client.connections.links import IDLE_CLOSE_S
+from ssgovern.sdk.client.subscriptions.watches import REBALANCE_LAST_S
 from ssgovern_sim.cluster.director import Director, Steps, UnsuitableError, if_ever, until
 from ssgovern_sim.cluster.scenario import ClusterScenario, scripted_cluster
 from ssgovern_sim.world.process import Process

@@ -9,11 +9,11 @@ from collections.abc import Callable
 from typing import Any
 
 from ssgovern.model import LogPosition, ServiceKey
-from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
-from ssgovern.sdk.client.following.feeds import WatchStream
-from ssgovern.sdk.client.following.watch import Watch
-from ssgovern.sdk.client.following.watches import Watches
-from ssgovern.sdk.client.operating import delivery
+from ssgovern.sdk.client.admin import delivery
+from ssgovern.sdk.client.connections.node_ranking import NodeRanking
+from ssgovern.sdk.client.subscriptions.feeds import WatchStream
+from ssgovern.sdk.client.subscriptions.watch import Watch
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.server.api.home.requests import Home
 from ssgovern.server.node.node import Node
 from ssgovern.server.service.applied import AppliedPositions

@@ -38,11 +38,11 @@ from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, ShardId
-from ssgovern.sdk.client.connecting.heartbeats import HeartbeatKind, HeartbeatSchedule
-from ssgovern.sdk.client.connecting.nodes import Nodes
-from ssgovern.sdk.client.connecting.shard_map import NOTHING, ClientMap, MapChange
-from ssgovern.sdk.client.following.write_positions import WritePositions
-from ssgovern.sdk.client.registering.claims import ShardClaims
+from ssgovern.sdk.client.connections.heartbeats import HeartbeatKind, HeartbeatSchedule
+from ssgovern.sdk.client.connections.nodes import Nodes
+from ssgovern.sdk.client.connections.shard_map import NOTHING, ClientMap, MapChange
+from ssgovern.sdk.client.registrations.reregistration import ShardClaims
+from ssgovern.sdk.client.subscriptions.write_positions import WritePositions
 from ssgovern.server.node.membership.member_driver import MemberDriver, _Target
 from ssgovern.server.node.shards.host import ShardHost
 from ssgovern.server.node.shards.hosted import HostedShard

@@ -17,7 +17,7 @@ from ssgovern.core.replication.proposals import NO_WAITER, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
-from ssgovern.sdk.client.registering.owned_instances import OwnedInstances
+from ssgovern.sdk.client.registrations.owned_instances import OwnedInstances
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.shards import snapshot_driver
 from ssgovern.server.service import validation

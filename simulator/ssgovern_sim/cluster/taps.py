@@ -10,7 +10,7 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import SessionId
-from ssgovern.sdk.client.connecting.shard_map import ClientMap
+from ssgovern.sdk.client.connections.shard_map import ClientMap
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import log_pb2

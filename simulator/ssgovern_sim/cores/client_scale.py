@@ -23,9 +23,9 @@ from ssgovern import limits
 from ssgovern.core.controller.codec import encode_snapshot
 from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.model import NodeId, ServiceKey, shard_of
-from ssgovern.sdk.client.connecting.addresses import Address
-from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
-from ssgovern.sdk.client.connecting.shard_map import ClientMap
+from ssgovern.sdk.client.connections.addresses import Address
+from ssgovern.sdk.client.connections.node_ranking import NodeRanking
+from ssgovern.sdk.client.connections.shard_map import ClientMap
 from ssgovern.server.node.config.keys import SessionConfig
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern_sim.cores.controller_scale import TameCluster

@@ -11,11 +11,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple, Protocol
 
 from ssgovern import limits
-from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
-from ssgovern.sdk.client.following.view import TopicView
-from ssgovern.sdk.client.operating.delivery import queried_nodes
-from ssgovern.sdk.client.operating.subscribers import Delivery
+from ssgovern.sdk.client.admin.delivery import queried_nodes
+from ssgovern.sdk.client.admin.subscribers import Delivery
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.subscriptions.subscription import PrefixSubscription, Subscription
+from ssgovern.sdk.client.subscriptions.view import TopicView
 from ssgovern.server.node.node import Node
 from ssgovern_sim.judges.claims import Claims
 from ssgovern_sim.judges.followers import SubscriptionJudge

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from ssgovern.model import Instance, LogPosition, ServiceKey
-from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
+from ssgovern.sdk.client.subscriptions.subscription import PrefixSubscription, Subscription
 from ssgovern.sdk.client.values import Change
 from ssgovern_sim.judges.claims import Claims
 

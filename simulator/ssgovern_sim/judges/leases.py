@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from ssgovern_sim.judges.ledger import ShardLedger
 
 if TYPE_CHECKING:
-    from ssgovern.sdk.client.registering.registrar import LeaseGrant
+    from ssgovern.sdk.client.registrations.registrar import LeaseGrant
     from ssgovern_sim.world.world import World
 
 _FAST_CLOCK = 1.03

@@ -1,6 +1,6 @@
 """Wraps an ASGI application: registers it once its server listens, and drains it on shutdown.
 
-The `lifespan` protocol reports only startup and completed shutdown; the module `listening` detects
+The `lifespan` protocol reports only startup and completed shutdown; `listening_sockets` detects
 when the server starts to listen, and `graceful_shutdown` when it is told to stop. `server_loop`
 stands in where a server has no `lifespan`. Requests go through `asgi_middleware`.
 
@@ -22,8 +22,8 @@ from ssgovern.asgi.server_loop import LoopSearch
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
 from ssgovern.runtime.tasks import cancelled
-from ssgovern.sdk.client.registering.auto_registration import DRAIN_S, AutoRegistration
-from ssgovern.sdk.client.registering.listening import (
+from ssgovern.sdk.client.registrations.auto_registration import DRAIN_S, AutoRegistration
+from ssgovern.sdk.client.registrations.listening_sockets import (
     ListeningSocket,
     is_reached,
     listening_at,
@@ -39,8 +39,8 @@ from ssgovern.sdk.hooks.asgi_middleware import (
     Send,
     serve,
 )
+from ssgovern.sdk.hooks.served_service import LISTENS_WITHIN_S, Options, ServedService
 from ssgovern.sdk.hooks.server_process import ServerProcess
-from ssgovern.sdk.hooks.serving import LISTENS_WITHIN_S, Options, ServedService
 from ssgovern.sdk.telemetry.reporter import flush_reports_soon
 
 _logger = logging.getLogger("ssgovern.asgi")

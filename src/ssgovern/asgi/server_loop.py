@@ -19,9 +19,9 @@ from contextlib import suppress
 from types import FrameType
 
 from ssgovern.runtime.threads import NativeThread, thread_id
-from ssgovern.sdk.client.registering.listening import listening_at
+from ssgovern.sdk.client.registrations.listening_sockets import listening_at
+from ssgovern.sdk.hooks.served_service import LISTENS_WITHIN_S
 from ssgovern.sdk.hooks.server_process import LOOK_S, NUDGE, ServerProcess
-from ssgovern.sdk.hooks.serving import LISTENS_WITHIN_S
 
 _POLL_S = 0.5
 _SERVERS = frozenset({"daphne", "granian", "gunicorn", "uvicorn"})

@@ -12,8 +12,8 @@ import click
 
 from ssgovern.cli.output import visible
 from ssgovern.cli.target import Target
-from ssgovern.sdk.client.connecting.client_metadata import name_for
-from ssgovern.sdk.client.connecting.tls import FileDialler, Tls
+from ssgovern.sdk.client.connections.client_metadata import name_for
+from ssgovern.sdk.client.connections.tls import FileDialler, Tls
 from ssgovern.sdk.client.registry import OnConnection, Registry, connect
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.version import __version__

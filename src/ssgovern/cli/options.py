@@ -16,8 +16,8 @@ from ssgovern.cli.output import print_json
 from ssgovern.cli.saved_logins import saved_token, token_variable
 from ssgovern.cli.target import Target as Target
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
-from ssgovern.sdk.client.connecting.credentials import ignored_file_warning, read_token
-from ssgovern.sdk.client.connecting.tls import Tls, TlsOption
+from ssgovern.sdk.client.connections.credentials import ignored_file_warning, read_token
+from ssgovern.sdk.client.connections.tls import Tls, TlsOption
 
 DEFAULT_SERVER = "127.0.0.1:7420"
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from ssgovern.errors import ConfigError
-from ssgovern.sdk.client.connecting.credentials import FILE_VARIABLE, VARIABLE
+from ssgovern.sdk.client.connections.credentials import FILE_VARIABLE, VARIABLE
 
 
 def path() -> Path:

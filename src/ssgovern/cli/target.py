@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.model.names import place_options
-from ssgovern.sdk.client.connecting.tls import TlsOption
+from ssgovern.sdk.client.connections.tls import TlsOption
 
 
 @dataclass(frozen=True, slots=True)

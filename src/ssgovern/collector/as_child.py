@@ -20,7 +20,7 @@ from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any
 from ssgovern.runtime.process import allow_connections, loop_factory
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.connecting.credentials import ChallengeResponder, read_token
+from ssgovern.sdk.client.connections.credentials import ChallengeResponder, read_token
 from ssgovern.sdk.client.registry import connect
 from ssgovern.sdk.telemetry.collectors import COLLECTORS
 from ssgovern.server.node.config.keys import ServerConfig, with_all_sections

@@ -27,7 +27,7 @@ from ssgovern.capabilities.telemetry.service import child_id
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings, process_directory
 from ssgovern.cli.processes.port_claims import claim_port
 from ssgovern.collector.admission import collector_admission, priority_of_request
-from ssgovern.collector.alarms.running import CollectorAlarms
+from ssgovern.collector.alarms.assembly import CollectorAlarms
 from ssgovern.collector.federation import Federation
 from ssgovern.collector.forwarding import OtlpForwarder
 from ssgovern.collector.grpc_port import OtlpGrpcPort

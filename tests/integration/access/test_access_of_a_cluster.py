@@ -14,7 +14,7 @@ from support.guarded_clusters import SECONDS_MAX, SERVICES, Guarded, id_of, init
 from support.waiting import until
 
 import ssgovern
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 
 @pytest.mark.timeout(120)

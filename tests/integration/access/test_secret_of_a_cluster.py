@@ -16,7 +16,7 @@ from support.ports import free_port
 
 import ssgovern
 from ssgovern.runtime.tasks import cancelled
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.service.access import new_token
 

@@ -12,7 +12,7 @@ from support.foreign import ADMIN, GUARDED
 from support.nacos_clients import nacos_port
 from support.waiting import wait_until
 
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 
 def test_every_node_accepts_a_ticket_also_after_a_restart(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from support.waiting import wait_until
 import ssgovern
 import ssgovern.blocking
 from ssgovern.errors import PeerRefusedError
-from ssgovern.sdk.client.connecting.tls import TlsOption
+from ssgovern.sdk.client.connections.tls import TlsOption
 from ssgovern.server.node.tls.certificates import issue
 from ssgovern.transport.channel import Channel, open_channel
 from ssgovern.transport.tls_context import dialling_context

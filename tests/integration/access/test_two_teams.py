@@ -32,7 +32,7 @@ from support.waiting import wait_until
 import ssgovern.blocking
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.pb import model_pb2
 

@@ -30,7 +30,7 @@ from support.waiting import now
 import ssgovern
 from ssgovern.bridges.sites.status import linked_sites
 from ssgovern.errors import NotFoundError
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 pytestmark = pytest.mark.slow
 

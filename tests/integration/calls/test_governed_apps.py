@@ -21,7 +21,7 @@ from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.sdk.calls.governor import governor_of
-from ssgovern.sdk.client.registering.listening import listening_sockets
+from ssgovern.sdk.client.registrations.listening_sockets import listening_sockets
 from ssgovern.sdk.hooks.forwarded import TrustedProxies
 
 GRAY = {"baggage": "ssg.lane=gray"}

@@ -15,7 +15,7 @@ from support.processes import NodeProcess
 
 import ssgovern
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.gateway.limiting import SharedLimitService
+from ssgovern.gateway.rate_limit_service import SharedLimitService
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.limiters import shared_limits
 from ssgovern.sdk.rules import limits

@@ -22,7 +22,7 @@ from support.processes import NodeProcess
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.sdk.client.registering.handover import HANDOVER_MS
+from ssgovern.sdk.client.registrations.handover import HANDOVER_MS
 
 BIND = "-b 127.0.0.1:{port}"
 UVICORN_WORKER = "-k uvicorn_worker.UvicornWorker"

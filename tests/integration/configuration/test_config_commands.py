@@ -17,7 +17,7 @@ from support.processes import NodeProcess
 
 import ssgovern
 import ssgovern.blocking
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 Command = Callable[..., subprocess.CompletedProcess[str]]
 

@@ -13,7 +13,7 @@ from support.forked import run_forked
 from support.guarded_clusters import Guarded, init, play
 from support.waiting import wait_until
 
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 HUSH = "the-password-of-the-database"
 GROUP = "/api/v1/namespaces/prod/config/default"

@@ -15,11 +15,11 @@ from support.waiting import wait_until
 import ssgovern
 import ssgovern.blocking
 from ssgovern.gateway.agent.hosts import HostNames
+from ssgovern.gateway.agent.proxy_driver import Composition, ProxyDriver
 from ssgovern.gateway.agent.source import AgentContext
-from ssgovern.gateway.agent.steering import Composition, ProxyDriver
 from ssgovern.gateway.compiling.compiler import RuleCompiler
 from ssgovern.gateway.compiling.model import ProxyIdentity
-from ssgovern.gateway.limiting import SharedLimitService
+from ssgovern.gateway.rate_limit_service import SharedLimitService
 from ssgovern.gateway.xds.resources import keyed
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import cancelled

@@ -17,8 +17,8 @@ from support.waiting import until
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.governor import Governor
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 ROUTE = "@orders/ssg-rules.route.yaml"
 RULES = """\

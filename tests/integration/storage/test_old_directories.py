@@ -24,7 +24,7 @@ import ssgovern
 from ssgovern import CheckState
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.core.controller.state import FORMAT_VERSION_MIN
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 FORMATS = Path(__file__).resolve().parents[2] / "formats"

@@ -20,7 +20,7 @@ from test_telemetry_collector import run
 
 import ssgovern
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 pytestmark = pytest.mark.slow

@@ -39,7 +39,7 @@ from support.telemetry import (
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.telemetry.collectors import PROTOBUF, find_collectors
 
 pytestmark = pytest.mark.slow

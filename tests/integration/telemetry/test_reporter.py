@@ -24,7 +24,7 @@ from support.telemetry import CollectorProcess
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 pytestmark = pytest.mark.slow
 

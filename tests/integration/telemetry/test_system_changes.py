@@ -23,7 +23,7 @@ from ssgovern.capabilities.telemetry.changes.bodies import ChangesQuery
 from ssgovern.capabilities.telemetry.changes.listing import ChangeRights, list_changes
 from ssgovern.limits import EVENTS_PAGE_MAX
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2

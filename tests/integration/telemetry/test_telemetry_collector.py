@@ -52,7 +52,7 @@ from support.telemetry import (
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.telemetry.collectors import COLLECTORS, find_collectors
 from ssgovern.transport.http2 import PREFACE
 

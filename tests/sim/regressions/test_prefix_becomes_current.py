@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from ssgovern.errors import UnavailableError
-from ssgovern.sdk.client.following.subscription import PrefixSubscription
 from ssgovern.sdk.client.registry import Registry, connect
+from ssgovern.sdk.client.subscriptions.subscription import PrefixSubscription
 from ssgovern.server.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.server.node.node import Node
 from ssgovern_sim.world.runtime import SimRuntime

@@ -13,9 +13,9 @@ import pytest
 
 from ssgovern import asgi
 from ssgovern.asgi.governed import Message, Receive, Scope, Send
-from ssgovern.sdk.client.registering.listening import listening_at
+from ssgovern.sdk.client.registrations.listening_sockets import listening_at
 from ssgovern.sdk.client.registry import connect
-from ssgovern.sdk.hooks.serving import Connecting
+from ssgovern.sdk.hooks.served_service import Connecting
 
 START, STOP = {"type": "lifespan.startup"}, {"type": "lifespan.shutdown"}
 

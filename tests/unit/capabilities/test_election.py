@@ -16,8 +16,8 @@ import ssgovern
 from ssgovern.capabilities.election.terms import election_of
 from ssgovern.errors import ClosedError, InvalidArgumentError, PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.client.capability import in_namespace
-from ssgovern.sdk.client.operating.access import AccessAdministration
 
 BILLING = election_of(ServiceKey("default", "default", "billing"))
 

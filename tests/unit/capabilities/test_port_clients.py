@@ -16,7 +16,7 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.clients.listing import ClientGroup, grouped, list_clients
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.port_clients import PortClients, SeenClient

@@ -15,11 +15,11 @@ from support.nacos_clients import connected, nacos_port, payload
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.capabilities.clients.finding import UseSearch
+from ssgovern.capabilities.clients.client_search import UseSearch
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import topic_of
-from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sdk.client.operating.applications import applications_of
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.admin.applications import applications_of
 from ssgovern.server.api.foreign.port_clients import PortClients
 
 STOCK = ServiceKey("default", "default", "stock")

@@ -26,7 +26,7 @@ from support.proxies import Command
 from ssgovern import SsGovernError
 from ssgovern.cli.app import app
 from ssgovern.cli.options import target_of
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 INTERFACES = "command", "http", "console"
 _PORTS = "eureka", "consul", "zookeeper", "dns", "spring-config"

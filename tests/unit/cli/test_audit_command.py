@@ -18,8 +18,8 @@ from ssgovern import limits
 from ssgovern.cli.admin.audit import line_of
 from ssgovern.cli.app import app
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sdk.client.operating.audit import AuditTail
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.admin.audit import AuditTail
 from ssgovern.server.node.config.keys import AccessConfig, HttpConfig, config_keys
 from ssgovern.server.service.access import Principal, new_token
 from ssgovern.wire.pb import native_pb2

@@ -16,7 +16,7 @@ from support.ports import free_port
 import ssgovern
 from ssgovern import limits
 from ssgovern.cli.app import app
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.node.config.keys import AccessConfig, HttpConfig
 from ssgovern.server.service.access import new_token
 

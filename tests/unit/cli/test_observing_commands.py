@@ -16,7 +16,7 @@ from ssgovern import EventKind
 from ssgovern.cli.admin.activity import _line
 from ssgovern.cli.app import app
 from ssgovern.model import LogPosition, ServiceKey
-from ssgovern.sdk.client.operating.observed import Event, FieldChange
+from ssgovern.sdk.client.admin.observed import Event, FieldChange
 from ssgovern.server.node.config.keys import config_keys
 
 

@@ -22,7 +22,7 @@ from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.history import history_ms, short_history
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
-from ssgovern.capabilities.telemetry.streaming import gaps_of
+from ssgovern.capabilities.telemetry.sliced_search import gaps_of
 from ssgovern.collector.notable import NotableQuery, NotableTraces
 from ssgovern.collector.store import thinning
 from ssgovern.collector.store.directory import CollectorDirectory

@@ -9,7 +9,7 @@ from support.compiled_rules import GATEWAY
 
 from ssgovern.gateway.compiling.compiler import RuleCompiler
 from ssgovern.gateway.reporting import statistics
-from ssgovern.gateway.reporting.counting import Called, ProxyTally, routes_by_cluster
+from ssgovern.gateway.reporting.call_counts import Called, ProxyTally, routes_by_cluster
 from ssgovern.model import Instance
 from ssgovern.sdk.rules.language.model import NO_RULES
 

@@ -13,7 +13,7 @@ import pytest
 import uvloop
 from support.waiting import until
 
-from ssgovern.sdk.client.connecting.links import OVERLOADED_REDIAL_MOST_S
+from ssgovern.sdk.client.connections.links import OVERLOADED_REDIAL_MOST_S
 from ssgovern.transport.admission import Admission, AdmissionRate, PortGate, Refusal
 from ssgovern.transport.listening import listen
 from ssgovern.transport.overload import OverloadReport

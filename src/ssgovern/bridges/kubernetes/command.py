@@ -16,10 +16,10 @@ import click
 from ssgovern import limits
 from ssgovern.bridges.kubernetes.api import KubeApi, WatchedList, patiently
 from ssgovern.bridges.kubernetes.credentials import find_access
+from ssgovern.bridges.kubernetes.deployments import deployment_of
 from ssgovern.bridges.kubernetes.exporting import LABEL_VALUE, Exporter
 from ssgovern.bridges.kubernetes.importing import ImportMirror
 from ssgovern.bridges.kubernetes.objects import DEPLOYMENTS, labels_of, origin_of
-from ssgovern.bridges.kubernetes.scaling import deployment_of
 from ssgovern.bridges.kubernetes.syncing import (
     EVERY_SERVICE,
     Export,

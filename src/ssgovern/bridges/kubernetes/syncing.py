@@ -29,8 +29,8 @@ from ssgovern.bridges.migrate.copies import SideInstance
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, for_each
-from ssgovern.sdk.client.registering.registrar import InstanceRef
-from ssgovern.sdk.client.registering.registration import checked
+from ssgovern.sdk.client.registrations.registrar import InstanceRef
+from ssgovern.sdk.client.registrations.registration import checked
 
 _OUTAGE_TTLS = 8
 """Pods keep running while the API server is upgraded, so copies outlast that by so many leases."""

@@ -33,7 +33,7 @@ from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.model import check_name
-from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 
 _OtherStep = tuple[Callable[[], Awaitable[object]], float]

@@ -18,7 +18,7 @@ from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.protocols.consul.bridge_gate import gate_key, gate_record
 from ssgovern.protocols.consul.names import unescaped
-from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.sdk.configuration.configuration import Configuration
 
 

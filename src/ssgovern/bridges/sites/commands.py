@@ -29,8 +29,8 @@ from ssgovern.errors import NotFoundError
 from ssgovern.model import check_instance_id
 from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.connecting.credentials import read_token
-from ssgovern.sdk.client.connecting.tls import Tls
+from ssgovern.sdk.client.connections.credentials import read_token
+from ssgovern.sdk.client.connections.tls import Tls
 from ssgovern.server.api.cluster_client import ClusterClient
 
 F = TypeVar("F", bound=Callable[..., Any])

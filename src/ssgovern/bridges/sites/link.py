@@ -28,7 +28,7 @@ from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import Registrar
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire

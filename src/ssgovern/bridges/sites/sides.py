@@ -15,8 +15,8 @@ from ssgovern.cli.options import Target
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.model import ServiceKey, Status, valid_key
 from ssgovern.model.health import HealthCheck
-from ssgovern.sdk.client.registering.registrar import InstanceRef
-from ssgovern.sdk.client.registering.registration import checked
+from ssgovern.sdk.client.registrations.registrar import InstanceRef
+from ssgovern.sdk.client.registrations.registration import checked
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.server.api.cluster_client import ClusterClient

@@ -31,7 +31,7 @@ from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.runtime.container import check_writable
 from ssgovern.runtime.file_reader import in_thread
 from ssgovern.runtime.real import RealDisk
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.wire.pb.health_pb2 import BackupFacts

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
+from ssgovern.capabilities.clients.client_search import ProgramUses, UseSearch
 from ssgovern.capabilities.clients.console.texts import TEXTS
-from ssgovern.capabilities.clients.finding import ProgramUses, UseSearch
 from ssgovern.capabilities.clients.listing import ClientGroup, list_clients
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK

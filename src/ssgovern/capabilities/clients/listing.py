@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from ssgovern.model import NodeId
-from ssgovern.sdk.client.operating.all_nodes import (
+from ssgovern.sdk.client.admin.all_nodes import (
     ask_each,
     ask_node,
     ask_nodes,

@@ -18,8 +18,8 @@ from ssgovern.model.hosts import folded, without_brackets
 from ssgovern.model.instance import application_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group, under
-from ssgovern.sdk.client.connecting.client_metadata import DEFAULT_CLIENT_NAME
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.connections.client_metadata import DEFAULT_CLIENT_NAME
 from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.server.service.access import TO_READ
 from ssgovern.server.service.registry import RegistryService

@@ -13,7 +13,7 @@ from ssgovern.bilingual import Catalog, Text
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Reach, ServiceKey, check_name
 from ssgovern.model.namespaces import REVIEWER_ACTIONS, role_name
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.wire.pb import access_pb2
 
 _APPROVE = "config-approve"

@@ -15,7 +15,7 @@ from functools import lru_cache
 from types import MappingProxyType
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.packing import (
+from ssgovern.capabilities.configuration.version_blocks import (
     BLOCK_VERSIONS,
     pack_superseded,
     unpack,
@@ -100,7 +100,7 @@ class Item(Topic[PushedVersion]):
         self.stored: list[bytes] = []
         """Encoded ConfigVersions, oldest first.
 
-        Any entry but the last may be a block that holds several versions; see `packing`.
+        Any entry but the last may be a block that holds several versions; see `version_blocks`.
         """
         self.last = 0
         """Number of the newest version, or 0 if there is none."""

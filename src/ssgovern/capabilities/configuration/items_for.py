@@ -37,8 +37,8 @@ from ssgovern.model.copies import FROM_NACOS_LABEL
 from ssgovern.model.namespaces import NAMESPACES_GROUP
 from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.runtime import Runtime
+from ssgovern.sdk.client.admin.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.content import INVALID_AS, check_size

@@ -6,7 +6,7 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ssgovern.capabilities.configuration.releasing import settling
+from ssgovern.capabilities.configuration.releasing import recovery
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
@@ -54,6 +54,6 @@ async def run(context: RunContext[ConfigService, ConfigurationSettings]) -> Asyn
             count,
             key_id,
         )
-    context.start(settling.settle_releases(service, context.cluster), "releases")
+    context.start(recovery.settle_releases(service, context.cluster), "releases")
     context.start(service.sealing.run(), "sealing")
     yield

@@ -1,7 +1,7 @@
 """The configuration centre's state machine: applies log entries to the items of one shard.
 
 Pure. Conditions, schema versions and approvals are decided here, when an entry is applied. While an
-item has a version prepared for a release (see `preparing`), the item accepts no other version.
+item has a version prepared for a release (see `participant`), the item accepts no other version.
 """
 
 from __future__ import annotations
@@ -30,9 +30,6 @@ from ssgovern.capabilities.configuration.item import (
     topics_of,
     without_content,
 )
-from ssgovern.capabilities.configuration.packing import (
-    unpack_all,
-)
 from ssgovern.capabilities.configuration.proposals import (
     FrozenProposals,
     Proposals,
@@ -40,12 +37,15 @@ from ssgovern.capabilities.configuration.proposals import (
     StoredProposal,
     proposal_of,
 )
-from ssgovern.capabilities.configuration.releasing.preparing import (
+from ssgovern.capabilities.configuration.releasing.participant import (
     FrozenReleases,
     PreparedItems,
     describe_release,
 )
 from ssgovern.capabilities.configuration.validating.formats import claim_on
+from ssgovern.capabilities.configuration.version_blocks import (
+    unpack_all,
+)
 from ssgovern.core.registry.parts import EntryDescription, Part
 from ssgovern.errors import (
     InvalidArgumentError,

@@ -10,10 +10,11 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import finding
+from ssgovern.capabilities.configuration import item_search
 from ssgovern.capabilities.configuration.conflicts import is_same_proposal, proposal_conflict
-from ssgovern.capabilities.configuration.content import searching
+from ssgovern.capabilities.configuration.content import text_search
 from ssgovern.capabilities.configuration.content.audit_diff import changes_between
+from ssgovern.capabilities.configuration.encryption import Sealing
 from ssgovern.capabilities.configuration.item import (
     CONFIG,
     PREPARED,
@@ -31,7 +32,6 @@ from ssgovern.capabilities.configuration.proposal_reads import ProposalReads
 from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.releasing.releases import attempt_from_wire
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked, copy_kept
-from ssgovern.capabilities.configuration.sealing import Sealing
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
 from ssgovern.capabilities.configuration.validating.formats import (
     Compilation,
@@ -480,7 +480,7 @@ class ConfigService:
                 version = item.present
                 found, left_out = None, ""
                 if version is not None and request.search:
-                    found, why, cost_bytes = searching.search_version(version, request.search)
+                    found, why, cost_bytes = text_search.search_version(version, request.search)
                     searched_bytes += cost_bytes
                     left_out = why if request.with_left_out else ""
                 # An item that is only prepared for a release has no version.
@@ -506,13 +506,13 @@ class ConfigService:
         self, request: pb.FindConfigRequest, reach: Reach | None
     ) -> pb.FindConfigResponse:
         """Like `list_items`, across namespaces and groups, and by any part of the name."""
-        return finding.find_items(self._registry, request, reach)
+        return item_search.find_items(self._registry, request, reach)
 
     def count_items(
         self, request: pb.CountConfigRequest, reach: Reach | None
     ) -> pb.CountConfigResponse:
         """Count the items that the caller may see (`reach`), by namespace and group."""
-        return finding.count_items(self._registry, self.proposals, request, reach)
+        return item_search.count_items(self._registry, self.proposals, request, reach)
 
     # --- proposals ---------------------------------------------------------------------------
 

@@ -17,7 +17,7 @@ from ssgovern.capabilities.election.terms import Terms, election_of, valid_ms
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.limits import CLIENT_NAME_BYTES_MAX, HTTP_FORWARD_MS
 from ssgovern.model import ServiceKey, check_instance_id, check_text, valid_key
-from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseGrant, Registrar
 from ssgovern.sdk.election.limits import (
     ELECTION_LEASE_MS_MAX,
     ELECTION_LEASE_MS_MIN,

@@ -24,7 +24,7 @@ from ssgovern.capabilities.election.locks import RELEASE, KeyWrite, LockHolder
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.session import SESSION_SECRET_BYTES
-from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.sdk.election.limits import ELECTION_LEASE_MS_MAX
 from ssgovern.server.api.http.bodies import Body
 from ssgovern.server.service.guards import Actor

@@ -16,8 +16,8 @@ from ssgovern.capabilities.polling.shared_copy import SharedCopy
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern, ServiceKey
-from ssgovern.sdk.client.connecting.shard_map import mask_of
-from ssgovern.sdk.client.following.watch import Watch
+from ssgovern.sdk.client.connections.shard_map import mask_of
+from ssgovern.sdk.client.subscriptions.watch import Watch
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.frames import MessageType

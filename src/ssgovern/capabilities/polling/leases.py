@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ServiceKey, shard_of
-from ssgovern.sdk.client.registering.registrar import LeaseGrant, StreamGrant
+from ssgovern.sdk.client.registrations.registrar import LeaseGrant, StreamGrant
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.endpoints.leases import registrar_of, secret_of
 from ssgovern.server.service.access import Access, Principal

@@ -77,7 +77,7 @@ OPERATIONS = (
         f"{FOLLOWING}/limits",
         "Count a polling program's calls against the limits that it shares with other processes",
         bodies.SharedLimitsAnswer,
-        _lazily("sharing", "share"),
+        _lazily("shared_limits", "share"),
         errors=FORWARDED,
         method="POST",
         body=bodies.ShareLimitsRequest,

@@ -37,7 +37,7 @@ from ssgovern.model import ServiceKey, check_name, valid_key
 from ssgovern.model.hosts import Address
 from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.context import ApiContext
-from ssgovern.server.api.http.endpoints.watching import seconds_of
+from ssgovern.server.api.http.endpoints.service_watches import seconds_of
 from ssgovern.server.api.http.request import ADMITTED_EXTENSION, WHO, ApiRequest, actor_of
 from ssgovern.server.service.access import Principal
 from ssgovern.server.service.offline_subscribers import Cause

@@ -24,7 +24,7 @@ from ssgovern.capabilities.polling.stream_leases import StreamLeases
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber, Wakeups
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ServiceKey, SessionId
-from ssgovern.sdk.client.operating.delivery import CONFIRM_S
+from ssgovern.sdk.client.admin.delivery import CONFIRM_S
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.paused_members import PausedMembers
 from ssgovern.server.node.lifecycle import RunContext

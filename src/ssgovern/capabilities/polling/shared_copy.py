@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.model import LogPosition, ServiceKey
-from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.subscriptions.watch import Watch
 from ssgovern.sdk.client.values import Change
 from ssgovern.server.api.topics.cache import CacheEntry
 from ssgovern.server.service.min_positions import MinPositions

@@ -27,7 +27,7 @@ from ssgovern.capabilities.polling.stream_leases import ProgramStream
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
 from ssgovern.server.api.http.answers import Upgrade
 from ssgovern.server.api.http.context import ApiContext
-from ssgovern.server.api.http.endpoints.watching import seconds_of
+from ssgovern.server.api.http.endpoints.service_watches import seconds_of
 from ssgovern.server.api.http.problems import problem_of
 from ssgovern.server.api.http.request import UPGRADE_EXTENSION, ApiRequest, address_of, fault_of
 from ssgovern.server.api.http.websocket import Session

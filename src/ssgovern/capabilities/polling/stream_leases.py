@@ -13,7 +13,7 @@ from typing import cast
 from ssgovern.capabilities.polling.leases import PolledLease, Renewals
 from ssgovern.capabilities.polling.liveness import TICK_MS, Heartbeats, Liveness
 from ssgovern.core.registry.expiry_hold import ExpiryHold
-from ssgovern.sdk.client.registering.registrar import StreamGrant
+from ssgovern.sdk.client.registrations.registrar import StreamGrant
 from ssgovern.server.api.paused_members import LaneMember, PausedMembers
 from ssgovern.server.service.access import Principal
 from ssgovern.server.service.serving_status import ServingStatus

@@ -6,12 +6,12 @@ from ssgovern.errors import ErrorCode
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.endpoints import (
     draining,
-    following,
     leases,
     listing,
+    pattern_watches,
     reads,
+    service_watches,
     targets,
-    watching,
     writes,
 )
 from ssgovern.server.api.http.operation import (
@@ -75,7 +75,7 @@ OPERATIONS = (
         "Changes since `after` to a group's services, optionally filtered by prefix. Long-polls "
         "with `wait`; streams as text/event-stream",
         bodies.Changes,
-        following.services,
+        pattern_watches.services,
         parameters.ChangesQuery,
         FORWARDED,
         anywhere=True,
@@ -89,7 +89,7 @@ OPERATIONS = (
         "The instances of a service, in pages; empty for an unknown service. Long-polls with "
         "`wait`; streams changes as text/event-stream",
         bodies.InstancePage,
-        watching.service,
+        service_watches.service,
         parameters.InstancesQuery,
         (*FORWARDED, ErrorCode.REVISION_CONFLICT),
         headers=("Last-Event-ID",),

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.steps import splits_traffic
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.sdk.rules.language.model import EntryRule
 
 

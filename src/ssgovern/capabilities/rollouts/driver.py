@@ -18,7 +18,7 @@ from ssgovern.capabilities.rollouts.ledger import RolloutLedger
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, in_time, stalled_step
 from ssgovern.capabilities.rollouts.round_reader import LocalRevision, RoundReader
-from ssgovern.capabilities.rollouts.states import machine, steering
+from ssgovern.capabilities.rollouts.states import machine, traffic_plan
 from ssgovern.capabilities.rollouts.states.round import Effect, Publish, Round
 from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.errors import NotFoundError, RevisionConflictError, SsGovernError
@@ -116,7 +116,7 @@ class RolloutDriver:
                     self._reader.forget_processes()
                 case Publish():
                     await self._publish(rollout, effect)
-                case steering.Mark():
+                case traffic_plan.Mark():
                     await self._mark(rollout, effect)
                 case Effect.NOTIFY:
                     await self._tell(rollout, version)
@@ -164,7 +164,7 @@ class RolloutDriver:
 
     async def _publish(self, rollout: Rollout, effect: Publish) -> None:
         item, version, newest = effect
-        version.author = steering.author_of(rollout)
+        version.author = traffic_plan.author_of(rollout)
         share = "all" if rollout.percent == ALL else f"{rollout.percent:g} %"
         version.comment = f"{rollout.state}, new version: {share}"
         key = rollout.key._replace(service=item)
@@ -175,7 +175,7 @@ class RolloutDriver:
         client = (await self._cluster.registry(rollout.namespace)).capability(CONFIG)
         await client.ask("publish", request, pb.PublishConfigResponse, key=key, repeatable=True)
 
-    async def _mark(self, rollout: Rollout, mark: steering.Mark) -> None:
+    async def _mark(self, rollout: Rollout, mark: traffic_plan.Mark) -> None:
         # A mark ends with its instance, so the next process at that address starts clean.
         change = native_pb2.InstanceChange(
             out_of_service=None if mark.enabled is None else not mark.enabled,

@@ -20,7 +20,7 @@ from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.instance import is_of_dubbo, version_of
-from ssgovern.sdk.client.operating.namesakes import GroupPresence, is_one_service
+from ssgovern.sdk.client.admin.namesakes import GroupPresence, is_one_service
 from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.rollouts")

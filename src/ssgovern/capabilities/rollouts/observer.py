@@ -18,14 +18,14 @@ from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCall
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import CriticalAlarm, Rollout
-from ssgovern.capabilities.rollouts.states.steering import takes_part
+from ssgovern.capabilities.rollouts.states.traffic_plan import takes_part
 from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 from ssgovern.capabilities.telemetry.alarms import LEDGER
 from ssgovern.capabilities.telemetry.alarms.evidence import doubt_about
 from ssgovern.capabilities.telemetry.alarms.items import read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts, AlarmLedger, Notice
-from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.operations import AlarmOperations
 from ssgovern.capabilities.telemetry.answers import (
     MARKING,
     CallPoint,

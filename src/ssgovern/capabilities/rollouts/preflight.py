@@ -23,7 +23,7 @@ from ssgovern.capabilities.rollouts.model import (
     Running,
 )
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, alarms_named
-from ssgovern.capabilities.rollouts.states import steering, takeover
+from ssgovern.capabilities.rollouts.states import takeover, traffic_plan
 from ssgovern.capabilities.rollouts.steps import ALL, LAST, percentages, splits_traffic
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules
 from ssgovern.capabilities.rules.enforcement.followers import (
@@ -45,8 +45,8 @@ from ssgovern.input_problems import InputProblem
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
 from ssgovern.model.instance import count_processes, is_of_dubbo
 from ssgovern.model.names import place_options
-from ssgovern.sdk.client.operating.namesakes import has_namesake
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.admin.namesakes import has_namesake
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RouteRule, Rule, RuleDocument
@@ -98,7 +98,7 @@ def is_repeat(last: Rollout, plan: RolloutPlan, instances: Sequence[Instance]) -
         return last.plan == plan
     if last.state not in PROMOTED or not plan.to or last.plan.to != plan.to:
         return False
-    versions = {instance.version for instance in steering.serving(last, instances)} - {
+    versions = {instance.version for instance in traffic_plan.serving(last, instances)} - {
         *last.marks.kept_out
     }
     if (hold := last.hold) and not hold.yielded_ms:
@@ -118,11 +118,15 @@ async def survey(
     Returns whether a second person has already approved it.
     """
     plan, is_approved, instances = rollout.plan, False, ports.instances
-    running = [instance for instance in steering.serving(rollout, instances) if instance.enabled]
+    running = [
+        instance for instance in traffic_plan.serving(rollout, instances) if instance.enabled
+    ]
     if plan.config:
         if not running:
             raise NotFoundError(f"{rollout.service} has no healthy instance to try the item on")
-        rollout.fleet = rollout.fleet._replace(old_instances=len(steering.item_readers(running)))
+        rollout.fleet = rollout.fleet._replace(
+            old_instances=len(traffic_plan.item_readers(running))
+        )
         is_approved = await _survey_item(rollout, registry)
     else:
         stored = await RuleStore(registry, rollout.group).stored(rollout.service)
@@ -214,8 +218,10 @@ def _survey_versions(
         versions = sorted({*([last.plan.to] if has_won else last.fleet.old_versions)} - {to})
         rollout.fleet = rollout.fleet._replace(old_versions=versions)
         size = last.instances_for(ALL) if has_won else last.fleet.old_instances
-    steering.note_old_versions(rollout, listed)
-    down = [e for e in listed if steering.takes_part(e) and e.version in rollout.fleet.old_versions]
+    traffic_plan.note_old_versions(rollout, listed)
+    down = [
+        e for e in listed if traffic_plan.takes_part(e) and e.version in rollout.fleet.old_versions
+    ]
     size = max(size, *map(count_processes, (down, serving)))
     rollout.fleet = rollout.fleet._replace(old_instances=size)
 
@@ -271,7 +277,7 @@ async def _survey_callers(
     first = copy(rollout)
     first.phase = Running("shifting", share, until_ms=rollout.setup.started_ms)
     try:
-        checked = await store.check(steering.route_text(first))
+        checked = await store.check(traffic_plan.route_text(first))
         _check_not_hidden(checked.document, documents)
         await store.try_publish(checked)
     except InvalidArgumentError as error:

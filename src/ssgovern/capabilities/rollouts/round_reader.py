@@ -21,7 +21,7 @@ from ssgovern.capabilities.rollouts.model import Cause, Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time
 from ssgovern.capabilities.rollouts.process_reader import ProcessReader
 from ssgovern.capabilities.rollouts.readers import ReaderWatch
-from ssgovern.capabilities.rollouts.states import machine, steering
+from ssgovern.capabilities.rollouts.states import machine, traffic_plan
 from ssgovern.capabilities.rollouts.states.round import ItemVersions, RoundInput
 from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
@@ -30,7 +30,7 @@ from ssgovern.capabilities.rules.store import ListedDocument, RuleStore, StoredD
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import count_processes
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME, Delivery
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.items import DocumentName
 
@@ -151,7 +151,7 @@ class RoundReader:
         except SsGovernError as error:
             self._blind = error.message
         count = len if rollout.plan.config else count_processes
-        new, old = map(count, steering.sides_of(rollout, read.instances))
+        new, old = map(count, traffic_plan.sides_of(rollout, read.instances))
         return RoundObservation(
             self._wall_ms(),
             new,
@@ -260,7 +260,7 @@ class RoundReader:
         self, registry: Registry, rollout: Rollout, read: RoundInput, *, asks_alarms: bool
     ) -> tuple[Cause, str] | None:
         if name := rollout.plan.config:
-            if (newest := read.config.newest) is None or steering.is_foreign(rollout, newest):
+            if (newest := read.config.newest) is None or traffic_plan.is_foreign(rollout, newest):
                 return "item-changed", "" if newest is None else newest.author
             followers = await registry.configuration.followers(name, group=rollout.group)
             # A node follows an item for a while after a port's client has merely read it.

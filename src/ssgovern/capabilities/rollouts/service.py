@@ -21,7 +21,7 @@ from ssgovern.capabilities.rollouts.driver import RolloutDriver
 from ssgovern.capabilities.rollouts.ledger import ACTIVE, KEEPING_OUT, NEWEST, RolloutLedger
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, TelemetryObserver
-from ssgovern.capabilities.rollouts.states.steering import author_of
+from ssgovern.capabilities.rollouts.states.traffic_plan import author_of
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, shard_of
 from ssgovern.model.names import SYSTEM_NAMESPACE

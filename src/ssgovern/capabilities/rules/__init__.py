@@ -14,9 +14,9 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.rules.console
     import ssgovern.capabilities.rules.doctor
     import ssgovern.capabilities.rules.http.operations
+    import ssgovern.capabilities.rules.java.derived_items
     import ssgovern.capabilities.rules.java.dormancy
     import ssgovern.capabilities.rules.java.items
-    import ssgovern.capabilities.rules.java.serving
     import ssgovern.capabilities.rules.quota.metrics
     import ssgovern.capabilities.rules.quota.native
     import ssgovern.capabilities.rules.quota.service
@@ -35,7 +35,7 @@ def _describe() -> Capability[here.quota.service.QuotaService, None]:
         service=lambda: here.quota.service.QuotaService,
         operations=lambda: here.quota.native.OPERATIONS,
         metrics=lambda: here.quota.metrics.families,
-        derived_items=lambda: here.java.serving.JavaItems,
+        derived_items=lambda: here.java.derived_items.JavaItems,
         derives_item=lambda: here.java.items.JavaName.parse,
         console=lambda: here.console.CONSOLE,
         http=lambda: here.http.operations.OPERATIONS,

@@ -17,8 +17,8 @@ from ssgovern.cli.output import counted
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.names import place_options
 from ssgovern.runtime.concurrency import for_each
-from ssgovern.sdk.client.operating.namesakes import has_namesake
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.namesakes import has_namesake
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.entries import COOKIES_LEAVE, withheld_credentials
 from ssgovern.sdk.rules.language.items import (

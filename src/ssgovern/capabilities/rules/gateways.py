@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.errors import SsGovernError
 from ssgovern.model.names import GATEWAYS_GROUP, place_options
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.sdk.rules.language.items import GATEWAY_ID, DocumentName, gateway_records
 
 REVOCATION_WAIT_S = 5.0

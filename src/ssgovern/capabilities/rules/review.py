@@ -20,7 +20,7 @@ from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore, rules_f
 from ssgovern.errors import NotFoundError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
 from ssgovern.model.namespaces import may_be_mistaken
-from ssgovern.sdk.client.operating.namesakes import has_namesake
+from ssgovern.sdk.client.admin.namesakes import has_namesake
 from ssgovern.sdk.configuration.hazards import KEY_REVIVED
 from ssgovern.sdk.configuration.namespaces import holds_anything
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion

@@ -14,7 +14,7 @@ from typing import NamedTuple, TypeVarTuple
 
 from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
-from ssgovern.capabilities.rules.checking.switching import with_switch
+from ssgovern.capabilities.rules.checking.switch_edits import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -24,7 +24,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.runtime.concurrency import for_each
-from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
+from ssgovern.sdk.client.admin.subscribers import Delivery, Subscriber
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.documents import audience_to_wire

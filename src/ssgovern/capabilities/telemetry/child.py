@@ -103,7 +103,7 @@ async def run(context: _Context) -> AsyncIterator[None]:
             log.error(NOT_INSTALLED)
         if context.settings.receivers_file:
             # Imported lazily, so that other nodes load neither the senders nor `doctor`'s checks.
-            from ssgovern.capabilities.telemetry.alarms.findings.announcing import FindingAnnouncer
+            from ssgovern.capabilities.telemetry.alarms.findings.notifier import FindingAnnouncer
 
             announcer = FindingAnnouncer(context)
             service.sender, service.notice_facts = announcer.sender, announcer.facts

@@ -16,8 +16,8 @@ from ssgovern.cli.doctor.connectivity import why_closed
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.model import NodeId
 from ssgovern.model.hosts import is_loopback
-from ssgovern.sdk.client.connecting.addresses import parse_addresses
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.connections.addresses import parse_addresses
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry.collectors import find_collectors
 from ssgovern.server.health.findings import Finding, Level, by_node, found, named

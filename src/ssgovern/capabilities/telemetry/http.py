@@ -13,9 +13,9 @@ from ssgovern import limits
 from ssgovern.capabilities.telemetry import jaeger, queries
 from ssgovern.capabilities.telemetry.alarms import http as alarms
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
-from ssgovern.capabilities.telemetry.changes import serving as changes
+from ssgovern.capabilities.telemetry.changes import operations as changes
 from ssgovern.capabilities.telemetry.service import TelemetryService
-from ssgovern.capabilities.telemetry.streaming import Document, check_streamable, search_pages
+from ssgovern.capabilities.telemetry.sliced_search import Document, check_streamable, search_pages
 from ssgovern.errors import ErrorCode, InvalidArgumentError, ShuttingDownError
 from ssgovern.sdk.telemetry.trace_ids import ID_FORMS, PRINTED_ID
 from ssgovern.server.api.http.answers import Answer, Stream

@@ -8,7 +8,7 @@ from pydantic import ValidationError
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.alarms import native as alarms
-from ssgovern.capabilities.telemetry.changes import serving as changes
+from ssgovern.capabilities.telemetry.changes import operations as changes
 from ssgovern.capabilities.telemetry.service import TelemetryService, as_final
 from ssgovern.capabilities.telemetry.subscribed import clients_here
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnsupportedTypeError

@@ -40,7 +40,7 @@ from ssgovern.wire.pb import telemetry_pb2 as pb
 from ssgovern.wire.pb.health_pb2 import NodeFacts, NoticeFacts
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.telemetry.alarms.delivery.sending import AlarmSender
+    from ssgovern.capabilities.telemetry.alarms.delivery.senders import AlarmSender
     from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
     from ssgovern.capabilities.telemetry.queries import TelemetryQuery
     from ssgovern.server.node.tls.ports import NodeTls

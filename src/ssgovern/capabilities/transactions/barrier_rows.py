@@ -18,7 +18,7 @@ from ssgovern.errors import ConfigError, NotFoundError
 from ssgovern.sdk.transactions.databases import columns_of
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.transactions.operating import TransactionOperator
+    from ssgovern.capabilities.transactions.admin_client import TransactionOperator
 
 _ASKED_AT_ONCE = 64
 _CONNECT_S = 10

@@ -18,8 +18,8 @@ from ssgovern.errors import NotFoundError, PermissionDeniedError, RevisionConfli
 from ssgovern.sdk.transactions.limits import LISTED_MAX
 
 if TYPE_CHECKING:
+    from ssgovern.capabilities.transactions.admin_client import TransactionOperator
     from ssgovern.capabilities.transactions.bodies import TransactionStatus
-    from ssgovern.capabilities.transactions.operating import TransactionOperator
 
 _HELP = """\b
 Examples:
@@ -58,7 +58,7 @@ def transactions() -> None:
 @asynccontextmanager
 async def _operating(target: Target) -> AsyncIterator[TransactionOperator]:
     # Import here, so that `--help` does not load pydantic.
-    from ssgovern.capabilities.transactions.operating import TransactionOperator
+    from ssgovern.capabilities.transactions.admin_client import TransactionOperator
 
     async with connected(target) as registry:
         try:

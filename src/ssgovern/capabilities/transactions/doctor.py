@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.capabilities.transactions.admin_client import TransactionOperator
 from ssgovern.capabilities.transactions.settings import MORE_IDS
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted

@@ -9,7 +9,7 @@ from pydantic import Field
 from starlette.types import Scope
 
 from ssgovern.capabilities.transactions import bodies, guards
-from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.capabilities.transactions.admin_client import TransactionOperator
 from ssgovern.errors import ErrorCode
 from ssgovern.limits import HTTP_FORWARD_MS
 from ssgovern.sdk.transactions import limits

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ssgovern.capabilities.transactions import inspecting, progress
+from ssgovern.capabilities.transactions import admin_handlers, progress
 from ssgovern.capabilities.transactions.rights import InitiatorRights
 from ssgovern.capabilities.transactions.service import TransactionService
 from ssgovern.core.replication.proposals import Proposal
@@ -342,10 +342,10 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "check_locks": NativeOperation(pb.CheckLocksRequest, _check_locks, SERVE, _resource),
     "take": NativeOperation(pb.TakeRequest, _take, SERVE),
     "finish": NativeOperation(pb.FinishRequest, _finish, SERVE),
-    "intervene": NativeOperation(pb.InterveneRequest, inspecting.intervene, GUARDED),
-    "show": NativeOperation(pb.StatusRequest, inspecting.show, READ, _namespace),
-    "list": NativeOperation(pb.ListRequest, inspecting.list_transactions, READ, _namespace),
-    "locks": NativeOperation(pb.ListRequest, inspecting.list_locks, READ, _namespace),
+    "intervene": NativeOperation(pb.InterveneRequest, admin_handlers.intervene, GUARDED),
+    "show": NativeOperation(pb.StatusRequest, admin_handlers.show, READ, _namespace),
+    "list": NativeOperation(pb.ListRequest, admin_handlers.list_transactions, READ, _namespace),
+    "locks": NativeOperation(pb.ListRequest, admin_handlers.list_locks, READ, _namespace),
     # For the collector that evaluates alarms, which must not see payloads.
-    "count_stuck": NativeOperation(pb.ListRequest, inspecting.count_stuck, "read", _namespace),
+    "count_stuck": NativeOperation(pb.ListRequest, admin_handlers.count_stuck, "read", _namespace),
 }

@@ -43,7 +43,7 @@ from ssgovern.core.controller.service_roles import (
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.authors import person_of
-from ssgovern.sdk.client.operating.access import AccessAdministration, TokenUses
+from ssgovern.sdk.client.admin.access import AccessAdministration, TokenUses
 from ssgovern.server.health.restores import restore_marks
 from ssgovern.wire.pb import access_pb2
 

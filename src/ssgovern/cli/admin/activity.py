@@ -21,8 +21,8 @@ from ssgovern.cli.output import (
 )
 from ssgovern.errors import ClosedError, InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP
-from ssgovern.sdk.client.operating.event_feed import EventFeed
-from ssgovern.sdk.client.operating.observed import Event, EventKind, SessionPage, SessionStatus
+from ssgovern.sdk.client.admin.event_feed import EventFeed
+from ssgovern.sdk.client.admin.observed import Event, EventKind, SessionPage, SessionStatus
 from ssgovern.sdk.client.registry import Registry
 
 _SESSIONS_HELP = """\b

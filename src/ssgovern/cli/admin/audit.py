@@ -18,8 +18,8 @@ from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, toned, visible
 from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, UnavailableError
-from ssgovern.sdk.client.operating.audit import AuditFilter, AuditTail, audit_page
-from ssgovern.sdk.client.operating.audit_wording import LINE, changes_in_words, shown_changes
+from ssgovern.sdk.client.admin.audit import AuditFilter, AuditTail, audit_page
+from ssgovern.sdk.client.admin.audit_wording import LINE, changes_in_words, shown_changes
 from ssgovern.wire.audit_meaning import meaning_of
 from ssgovern.wire.pb import native_pb2
 

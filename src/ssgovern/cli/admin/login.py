@@ -27,8 +27,8 @@ from ssgovern.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from ssgovern.sdk.client.connecting.tls import Tls
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.connections.tls import Tls
 
 _HELP = """\b
 Examples:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from ssgovern.cli.options import Target
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_NAMESPACE
-from ssgovern.sdk.client.connecting.tls import Tls
+from ssgovern.sdk.client.connections.tls import Tls
 
 _NAME = re.compile(r"(?=.{1,253}\Z)[a-z0-9]+(?:(?:-+|\.)[a-z0-9]+)*")
 _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")

@@ -16,9 +16,9 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, is_terminal, print_json, print_table
 from ssgovern.errors import NotFoundError
-from ssgovern.sdk.client.connecting.addresses import parse_addresses
-from ssgovern.sdk.client.connecting.credentials import token_of
-from ssgovern.sdk.client.connecting.tls import dialler_of
+from ssgovern.sdk.client.connections.addresses import parse_addresses
+from ssgovern.sdk.client.connections.credentials import token_of
+from ssgovern.sdk.client.connections.tls import dialler_of
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.pb import model_pb2
 

@@ -17,7 +17,7 @@ from ssgovern.cli.bench.routes import PrimaryRoutes
 from ssgovern.cli.bench.routes import hello as hello
 from ssgovern.errors import Retry, SsGovernError, UnavailableError
 from ssgovern.model import ShardId, shard_of
-from ssgovern.sdk.client.connecting.addresses import Address
+from ssgovern.sdk.client.connections.addresses import Address
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.codec import decode, error_from_message

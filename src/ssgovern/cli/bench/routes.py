@@ -12,8 +12,8 @@ from collections.abc import Sequence
 
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import ShardId, session_id_of
-from ssgovern.sdk.client.connecting.addresses import Address
-from ssgovern.sdk.client.connecting.shard_map import NOBODY, ClientMap
+from ssgovern.sdk.client.connections.addresses import Address
+from ssgovern.sdk.client.connections.shard_map import NOBODY, ClientMap
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.transport.tls import TlsDialler, dial_tls
 from ssgovern.wire.codec import decode, error_from_message

@@ -10,8 +10,8 @@ from ssgovern.errors import (
     InvalidArgumentError,
     UnavailableError,
 )
-from ssgovern.sdk.client.operating.administration import status_from_wire
-from ssgovern.sdk.client.operating.all_nodes import ask_node, known_live_nodes
+from ssgovern.sdk.client.admin.administration import status_from_wire
+from ssgovern.sdk.client.admin.all_nodes import ask_node, known_live_nodes
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.findings import Health, found, from_wire, to_wire

@@ -19,8 +19,8 @@ from ssgovern.cli.connection import log_for
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.errors import ConfigError
 from ssgovern.limits import PROCESS_ID_STEP
-from ssgovern.sdk.client.connecting.addresses import parse_addresses
-from ssgovern.sdk.client.connecting.tls import Tls, TlsOption
+from ssgovern.sdk.client.connections.addresses import parse_addresses
+from ssgovern.sdk.client.connections.tls import Tls, TlsOption
 from ssgovern.sdk.client.registry import connect
 from ssgovern.version import __version__
 

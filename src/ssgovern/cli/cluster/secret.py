@@ -19,7 +19,7 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.new_secret import new_secret
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, print_table
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 _HELP = """\b
 Examples:

@@ -28,8 +28,8 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.output import toned
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, shard_of
-from ssgovern.sdk.client.following.subscription import Subscription
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.subscriptions.subscription import Subscription
 from ssgovern.sdk.client.values import Change, ClusterStatus
 
 NODES_MAX = 9

@@ -31,8 +31,8 @@ from ssgovern.cli.demo.steps import (
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.output import toned
 from ssgovern.errors import ConfigError
-from ssgovern.sdk.client.following.subscription import PrefixSubscription
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.subscriptions.subscription import PrefixSubscription
 from ssgovern.sdk.client.values import Change
 
 _HELP = """\b

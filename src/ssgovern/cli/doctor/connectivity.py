@@ -23,8 +23,8 @@ from ssgovern.errors import (
 )
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any, is_loopback
-from ssgovern.sdk.client.connecting.addresses import parse_addresses
-from ssgovern.sdk.client.connecting.tls import dialler_of
+from ssgovern.sdk.client.connections.addresses import parse_addresses
+from ssgovern.sdk.client.connections.tls import dialler_of
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.causes import remedy_for

@@ -21,9 +21,9 @@ from ssgovern.cli.options import Target
 from ssgovern.components import with_component
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
 from ssgovern.limits import AUDIT_PAGE_MAX
-from ssgovern.sdk.client.connecting.credentials import token_of
-from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sdk.client.operating.audit import audit_page
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.admin.audit import audit_page
+from ssgovern.sdk.client.connections.credentials import token_of
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.backups import backup_age

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId
 from ssgovern.model.hosts import is_loopback
 from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
-from ssgovern.sdk.client.operating.all_nodes import (
+from ssgovern.sdk.client.admin.all_nodes import (
     ask_all,
     ask_node,
     ask_nodes,

@@ -33,8 +33,8 @@ from ssgovern.errors import (
 )
 from ssgovern.model import SHARDS, NodeId
 from ssgovern.runtime.container import check_writable
-from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes, split_errors
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.restores import RESTORE_MARK

@@ -24,8 +24,8 @@ from ssgovern.cli.services.instances import instance_options
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.gateway.commands.options import proxy_options
 from ssgovern.gateway.commands.sidecar import ProgramProxy, ProxyChoice
-from ssgovern.sdk.client.connecting.credentials import token_of
-from ssgovern.sdk.client.registering.auto_registration import DRAIN_S, AutoRegistration, Place
+from ssgovern.sdk.client.connections.credentials import token_of
+from ssgovern.sdk.client.registrations.auto_registration import DRAIN_S, AutoRegistration, Place
 from ssgovern.sdk.telemetry.programs.reporter import LogSources, ProgramReporter
 
 _EXIT_NOT_EXECUTABLE = 126

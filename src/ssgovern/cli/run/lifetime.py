@@ -15,7 +15,7 @@ from ssgovern.cli.options import Target
 from ssgovern.cli.output import print_json, visible
 from ssgovern.cli.run.checks import NO_ANSWER, CheckSchedule, Readiness, follow
 from ssgovern.cli.run.paused import PausedProgram
-from ssgovern.sdk.client.registering.auto_registration import AutoRegistration
+from ssgovern.sdk.client.registrations.auto_registration import AutoRegistration
 from ssgovern.sdk.client.registry import Registry
 
 _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)

@@ -17,10 +17,10 @@ from urllib.parse import quote
 from ssgovern.cli.options import Target
 from ssgovern.errors import ConfigError, SsGovernError
 from ssgovern.model import instance_id
-from ssgovern.sdk.client.connecting.addresses import parse_addresses
-from ssgovern.sdk.client.connecting.credentials import FILE_CHECK_S
-from ssgovern.sdk.client.connecting.tls import Tls
-from ssgovern.sdk.client.registering.auto_registration import Place
+from ssgovern.sdk.client.connections.addresses import parse_addresses
+from ssgovern.sdk.client.connections.credentials import FILE_CHECK_S
+from ssgovern.sdk.client.connections.tls import Tls
+from ssgovern.sdk.client.registrations.auto_registration import Place
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder
 

@@ -12,8 +12,8 @@ from contextlib import AsyncExitStack
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
-from ssgovern.sdk.client.registering.auto_registration import AutoRegistration
-from ssgovern.sdk.client.registering.registration import Registration
+from ssgovern.sdk.client.registrations.auto_registration import AutoRegistration
+from ssgovern.sdk.client.registrations.registration import Registration
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.paused import placeholder_for
 

@@ -15,15 +15,15 @@ from ssgovern.cli.output import Cell, counted, duration_text, print_json, print_
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
 from ssgovern.cli.services.other_ports import print_other_ports
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, SsGovernError
-from ssgovern.sdk.client.operating.applications import applications_of
-from ssgovern.sdk.client.operating.subscribers import (
+from ssgovern.sdk.client.admin.applications import applications_of
+from ssgovern.sdk.client.admin.subscribers import (
     NODE_CLIENT_NAME,
     Delivery,
     Release,
     ServiceSubscribers,
     Subscriber,
 )
-from ssgovern.sdk.client.registering.stop_pause import cache_time_s
+from ssgovern.sdk.client.registrations.stop_pause import cache_time_s
 from ssgovern.sdk.client.registry import Registry
 
 WAIT_S = 30.0

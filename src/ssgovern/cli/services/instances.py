@@ -32,7 +32,7 @@ from ssgovern.cli.services.other_ports import print_other_ports
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import Instance, LogPosition, Status
 from ssgovern.model.health import HealthCheck
-from ssgovern.sdk.client.registering.auto_registration import Place
+from ssgovern.sdk.client.registrations.auto_registration import Place
 from ssgovern.sdk.client.registry import Registry
 
 _STATUSES = [status.name.lower() for status in Status]

@@ -16,7 +16,7 @@ from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, SsGover
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.instance import is_of_dubbo
 from ssgovern.model.names import place_options
-from ssgovern.sdk.client.operating.namesakes import other_registrations
+from ssgovern.sdk.client.admin.namesakes import other_registrations
 from ssgovern.sdk.client.registry import Registry
 
 

@@ -16,7 +16,7 @@ from ssgovern.cli.services.formatting import difference, instance_document, meta
 from ssgovern.cli.services.groups import for_reading
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Instance
-from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
+from ssgovern.sdk.client.subscriptions.subscription import PrefixSubscription, Subscription
 from ssgovern.sdk.client.values import Change
 
 _WATCH_HELP = """\b

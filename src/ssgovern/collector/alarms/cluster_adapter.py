@@ -18,13 +18,13 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     SwitchHold,
 )
 from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
+from ssgovern.collector.alarms.alarm_states import AlarmRules, PlacedSwitch, RuleKey
 from ssgovern.collector.alarms.app_metrics import AskCollectors
 from ssgovern.collector.alarms.evaluator import Measurements
 from ssgovern.collector.alarms.held_samples import HeldSamples
 from ssgovern.collector.alarms.instance_counts import InstanceCounts
 from ssgovern.collector.alarms.lane_members import LaneMembers
-from ssgovern.collector.alarms.measuring import measure
-from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
+from ssgovern.collector.alarms.rule_queries import measure
 from ssgovern.errors import NotFoundError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.capability import in_namespace

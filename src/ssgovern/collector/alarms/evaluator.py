@@ -37,8 +37,8 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
 from ssgovern.capabilities.telemetry.alarms.wording import TURNING_OFF, TURNING_ON, AlarmSentence
-from ssgovern.collector.alarms import holding, noticing, watching
-from ssgovern.collector.alarms.watching import AlarmRules
+from ssgovern.collector.alarms import alarm_states, notice_router, switch_holds
+from ssgovern.collector.alarms.alarm_states import AlarmRules
 from ssgovern.errors import SsGovernError
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.configuration import limits as config_limits
@@ -241,18 +241,20 @@ class AlarmEvaluator:
         if is_far:
             for alarm in ledger.alarms:
                 alarm.progress.streak_s = 0
-        last_id, measured = ledger.last_id, set[watching.RuleKey]()
+        last_id, measured = ledger.last_id, set[alarm_states.RuleKey]()
         for start_ms in starts_ms:
             data, gap_s = found.intervals[start_ms], skipped_s if start_ms == starts_ms[0] else 0
-            measured = watching.evaluate(ledger, rules, data, start_ms + _STEP_MS, now_ms, gap_s)
-        watching.remind(ledger, rules)
-        holding.update_holds(ledger, rules, found.intervals[starts_ms[-1]], now_ms)
-        listed = watching.watched_rules(ledger, rules, measured, skipped_s)
-        listed += holding.switches_without_alarm(rules)
+            measured = alarm_states.evaluate(
+                ledger, rules, data, start_ms + _STEP_MS, now_ms, gap_s
+            )
+        alarm_states.remind(ledger, rules)
+        switch_holds.update_holds(ledger, rules, found.intervals[starts_ms[-1]], now_ms)
+        listed = alarm_states.watched_rules(ledger, rules, measured, skipped_s)
+        listed += switch_holds.switches_without_alarm(rules)
         if len(listed) > limits.ALARMS_RULES_LISTED_MAX:
             listed.sort(key=lambda rule: not rule.problem)
         ledger.rules = listed[: limits.ALARMS_RULES_LISTED_MAX]
-        ledger.fine_versions = watching.fine_versions(ledger, rules)
+        ledger.fine_versions = alarm_states.fine_versions(ledger, rules)
         self._change_problems = []
         await self._look_up(self._add_changes(ledger, last_id, now_ms))
         await self._look_up(self._add_notices(ledger, rules, now_ms))
@@ -303,10 +305,10 @@ class AlarmEvaluator:
 
     async def _add_notices(self, ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
         receivers = self._known.receivers
-        if kinds := noticing.wanted_kinds(receivers.values()):
+        if kinds := notice_router.wanted_kinds(receivers.values()):
             since_ms = max(self._noticed_ms - _OVERLAP_MS, now_ms - limits.ALARMS_NOTICE_MS)
             notices = await self._cluster.notices(kinds, since_ms)
-            if noticing.queue(ledger, notices, receivers, rules):
+            if notice_router.queue(ledger, notices, receivers, rules):
                 self._noticed_ms = now_ms
             if len(notices) >= limits.ALARMS_NOTICES_MAX:
                 log.warning("of many changes at once, only %d are announced", len(notices))
@@ -406,7 +408,7 @@ class AlarmEvaluator:
         ledger.writer = self._next_writer()
         self._writes += 1
         outbox.trim(ledger, limits.ALARMS_EVENTS_MAX)
-        noticing.shorten(ledger)
+        notice_router.shorten(ledger)
         content = _fitting_content(ledger)
         self._version = await self._cluster.write_ledger(content, self._version)
         self._ledger, self._written_ms = ledger, self._cluster.wall_ms()

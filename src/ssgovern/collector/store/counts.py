@@ -49,7 +49,7 @@ from ssgovern.collector.store.levels import (
     RESOLUTIONS,
     ROLLED,
 )
-from ssgovern.collector.store.naming import InstancePlaces, NameNumbers, own_service
+from ssgovern.collector.store.name_ids import InstancePlaces, NameNumbers, own_service
 
 FILE = "counts.duckdb"
 FIRST_CALL = "first call"

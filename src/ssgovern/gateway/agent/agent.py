@@ -16,14 +16,14 @@ from types import TracebackType
 from typing import Any, Self
 
 from ssgovern.errors import ConfigError, SsGovernError
+from ssgovern.gateway.agent.proxy_driver import Layout, ProxyDriver
 from ssgovern.gateway.agent.source import AgentContext
-from ssgovern.gateway.agent.steering import Layout, ProxyDriver
 from ssgovern.gateway.body_lengths import body_length_handler
 from ssgovern.gateway.compiling.compiler import RuleCompiler
 from ssgovern.gateway.compiling.model import ProxyIdentity
 from ssgovern.gateway.envoy.directory import AgentDirectory
 from ssgovern.gateway.envoy.supervisor import EnvoySupervisor
-from ssgovern.gateway.limiting import SharedLimitService
+from ssgovern.gateway.rate_limit_service import SharedLimitService
 from ssgovern.gateway.reporting.reporter import ProxyReporter
 from ssgovern.gateway.xds.resources import ResourceKind
 from ssgovern.gateway.xds.server import AdsServer

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from ssgovern.gateway.agent.hosts import HostNames
-from ssgovern.gateway.agent.steering import Composition, ProxyDriver
+from ssgovern.gateway.agent.proxy_driver import Composition, ProxyDriver
 from ssgovern.gateway.entries.credentials import CredentialWatcher
 from ssgovern.gateway.entries.forwarding import callee_of, compile_server
 from ssgovern.gateway.entries.gateway import (

@@ -8,8 +8,8 @@ from contextlib import suppress
 from hashlib import sha256
 
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
+from ssgovern.gateway.agent.proxy_driver import ProxyDriver
 from ssgovern.gateway.agent.source import AgentContext
-from ssgovern.gateway.agent.steering import ProxyDriver
 from ssgovern.gateway.envoy.directory import AgentDirectory
 from ssgovern.model.names import GATEWAYS_GROUP
 from ssgovern.sdk.rules.language.items import gateway_records

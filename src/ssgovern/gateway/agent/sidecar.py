@@ -9,12 +9,12 @@ from pathlib import Path
 
 import httptools
 
+from ssgovern.gateway.agent.proxy_driver import Composition, ProxyDriver
 from ssgovern.gateway.agent.sidecar_resources import (
     InboundPort,
     inbound_resources,
     outbound_resources,
 )
-from ssgovern.gateway.agent.steering import Composition, ProxyDriver
 from ssgovern.gateway.compiling.compiler import grpc_listener
 from ssgovern.gateway.xds.resources import keyed
 from ssgovern.sdk.calls.names import parse_name

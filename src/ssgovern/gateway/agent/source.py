@@ -18,12 +18,12 @@ from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.calls.subscriptions.follower import RESUBSCRIBE_S
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
 from ssgovern.sdk.calls.subscriptions.rule_synchronizer import RuleSynchronizer
-from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
-from ssgovern.sdk.client.following.view import TopicView
-from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.subscriptions.subscription import CACHE_GRACE_S
+from ssgovern.sdk.client.subscriptions.view import TopicView
+from ssgovern.sdk.client.subscriptions.watch import Watch
 from ssgovern.sdk.client.values import Change
 from ssgovern.sdk.rules.language.model import RuleSet
 

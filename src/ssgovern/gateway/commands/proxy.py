@@ -17,7 +17,7 @@ from ssgovern.cli.services.instances import instance_options
 from ssgovern.gateway.commands.options import proxy_options
 from ssgovern.gateway.commands.sidecar import ProgramProxy, ProxyChoice
 from ssgovern.model import ServiceKey, check_key
-from ssgovern.sdk.client.registering.auto_registration import AutoRegistration, Place
+from ssgovern.sdk.client.registrations.auto_registration import AutoRegistration, Place
 
 _SCHEDULE = CheckSchedule(interval_s=2.0, failures=3)
 _HELP = """\b

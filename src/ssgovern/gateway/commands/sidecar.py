@@ -23,12 +23,12 @@ from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.gateway.commands.options import agent_client, directory_for
 from ssgovern.gateway.envoy.bootstrap import grpc_bootstrap
 from ssgovern.model import ServiceKey, instance_id
-from ssgovern.sdk.client.connecting.client_metadata import (
+from ssgovern.sdk.client.connections.client_metadata import (
     RUN_LABELS_VARIABLE,
     RUN_PORT_VARIABLE,
     RUN_SERVICE_VARIABLE,
 )
-from ssgovern.sdk.client.registering.auto_registration import Place
+from ssgovern.sdk.client.registrations.auto_registration import Place
 from ssgovern.sdk.election.election import RUN_INSTANCE_VARIABLE
 
 if TYPE_CHECKING:

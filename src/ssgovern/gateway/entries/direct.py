@@ -12,7 +12,7 @@ from dataclasses import fields
 
 from ssgovern.gateway.compiling.conditions import PATH_HEADER, header_option
 from ssgovern.gateway.compiling.model import DISABLED, CompiledService, Resource, digest
-from ssgovern.gateway.entries.admitting import SCRIPT
+from ssgovern.gateway.entries.admission import SCRIPT
 from ssgovern.sdk.calls.context import XID_HEADERS
 from ssgovern.sdk.rules.language import entries as meaning
 from ssgovern.sdk.rules.language.model import EntryRule

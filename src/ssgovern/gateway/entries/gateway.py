@@ -36,7 +36,7 @@ from ssgovern.gateway.compiling.model import (
     digest,
     extension,
 )
-from ssgovern.gateway.entries import admitting, direct, forwarding
+from ssgovern.gateway.entries import admission, direct, forwarding
 from ssgovern.gateway.entries.credentials import Credentials
 from ssgovern.gateway.entries.error_pages import REFUSAL_ROUTE
 from ssgovern.gateway.entries.listeners import (
@@ -138,12 +138,12 @@ def compile_gateway(
         ],
         "virtual_hosts": [
             *(_host(host, entries, rules, compiled) for host, entries in tried.items()),
-            *({**callees[name].host, "domains": [admitting.domain_of(name)]} for name in forwarded),
+            *({**callees[name].host, "domains": [admission.domain_of(name)]} for name in forwarded),
         ],
     }
     settings = {
-        admitting.SCRIPT: admitting.script_settings(rules.consumers),
-        admitting.TOKENS: admitting.token_settings(rules.entries, credentials),
+        admission.SCRIPT: admission.script_settings(rules.consumers),
+        admission.TOKENS: admission.token_settings(rules.entries, credentials),
     }
     certificates = credentials.certificates if options.tls_port is not None else {}
     secrets = [
@@ -248,9 +248,9 @@ def _compile_entry(
     lookalikes = [_refusal(route_match, 400, _AMBIGUOUS) for route_match in similar]
     if not problem:
         try:
-            settings = admitting.filter_settings(entry, credentials)
+            settings = admission.filter_settings(entry, credentials)
             ways, problem = _ways(entry, options, callees, credentials)
-        except admitting.ClosedEntryError as error:
+        except admission.ClosedEntryError as error:
             problem = str(error)
         else:
             routes = list(_routes(entry, matches, options, settings, ways))
@@ -305,21 +305,21 @@ def _ways(
     def settings_of(branch: EntryRule) -> tuple[Resource, Resource]:
         is_behind = bool(options.trusted_proxies)
         doubts = not (options.is_outermost or options.proxy_protocol)
-        told = admitting.script_metadata(
+        told = admission.script_metadata(
             branch, callees, is_behind_proxies=is_behind, doubts_client=doubts
         )
-        settings = admitting.filter_settings(branch, credentials)
+        settings = admission.filter_settings(branch, credentials)
         if callee := forwarding.callee_of(branch):
             # Envoy decides by a request's first route which filters it passes.
             settings |= callees[callee].host.get("typed_per_filter_config", {})
             if callees[callee].is_wsgi:
-                holding = admitting.HOLD, admitting.LENGTH, admitting.PAUSE
+                holding = admission.HOLD, admission.LENGTH, admission.PAUSE
                 settings |= dict.fromkeys(holding, ENABLED)
         return told, settings
 
     if not entry.sides:
         told, settings = settings_of(entry)
-        metadata = {"filter_metadata": {admitting.SCRIPT: told}}
+        metadata = {"filter_metadata": {admission.SCRIPT: told}}
         fields = {"route": forwarding.NOWHERE, "typed_per_filter_config": settings}
         return [_Way([], fields | {"metadata": metadata})], ""
     ways, drawn, problem = [], [], ""
@@ -328,17 +328,17 @@ def _ways(
             continue
         try:
             told, settings = settings_of(branch)
-        except admitting.ClosedEntryError as error:
+        except admission.ClosedEntryError as error:
             problem = f"{error} (only for the share of {branch.target})"
-            drawn.append((side.weight, {admitting.SCRIPT: DISABLED}))
+            drawn.append((side.weight, {admission.SCRIPT: DISABLED}))
             continue
         context = extension("filters.http.lua.v3.LuaPerRoute", filter_context=told)
-        settings |= {admitting.SCRIPT: context}
+        settings |= {admission.SCRIPT: context}
         if entry.sticky:
             fields = {"route": forwarding.NOWHERE, "typed_per_filter_config": settings}
             ways.append(_Way([forwarding.has_drawn(entry, branch)], fields))
             noting = forwarding.noting_side(entry, branch)
-            settings = settings | admitting.filter_settings(noting, credentials)
+            settings = settings | admission.filter_settings(noting, credentials)
         drawn.append((side.weight, settings))
     return [*ways, _Way([], {"route": forwarding.drawing(drawn)})], problem
 
@@ -355,7 +355,7 @@ def _routes(
         announced = ("access-control-request-method", entry.match.method or ("*",))
         preflight = Match(method=("OPTIONS",), path=entry.match.path, headers=(announced,))
         for route_match in _matches(preflight):
-            only_cors = {admitting.CORS: settings[admitting.CORS]}
+            only_cors = {admission.CORS: settings[admission.CORS]}
             yield {
                 "match": route_match,
                 "route": forwarding.NOWHERE,
@@ -382,7 +382,7 @@ def _to_https(match: Resource, tls_port: int | None) -> Iterator[Resource]:
                 "port_redirect": port,
                 "response_code": "PERMANENT_REDIRECT",
             },
-            "typed_per_filter_config": {admitting.SCRIPT: DISABLED},
+            "typed_per_filter_config": {admission.SCRIPT: DISABLED},
         }
 
 
@@ -391,7 +391,7 @@ def _refusal(match: Resource, status: int, text: str) -> Resource:
         "name": REFUSAL_ROUTE,
         "match": match,
         "direct_response": {"status": status, "body": {"inline_string": f"{text}\n"}},
-        "typed_per_filter_config": {admitting.SCRIPT: DISABLED},
+        "typed_per_filter_config": {admission.SCRIPT: DISABLED},
     }
 
 

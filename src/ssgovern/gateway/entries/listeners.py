@@ -17,7 +17,7 @@ from ssgovern.gateway.compiling.model import (
     extension,
 )
 from ssgovern.gateway.compiling.warnings import cut_response_log, warning_log
-from ssgovern.gateway.entries import admitting
+from ssgovern.gateway.entries import admission
 from ssgovern.gateway.entries.error_pages import ErrorPage, local_replies
 from ssgovern.gateway.xds.resources import ADS, AGENT_CLUSTER
 from ssgovern.sdk.rules.language.entries import FORGEABLE
@@ -76,7 +76,7 @@ _CHUNKED_BODY = (
 _STREAMED_TO_WSGI = (
     (
         "request.size > 0 && !('content-length' in request.headers)"
-        f" && '{admitting.HOLD}' in filter_state && response.code_details == 'via_upstream'"
+        f" && '{admission.HOLD}' in filter_state && response.code_details == 'via_upstream'"
     ),
     (
         "a WSGI service received a body without Content-Length, which Django reads as empty. The "
@@ -163,7 +163,7 @@ def _listener(name: str, options: GatewayOptions, port: int, chain: Resource) ->
         reader = extension("filters.listener.proxy_protocol.v3.ProxyProtocol")
         listener["listener_filters"] = [{"name": "proxy-protocol", "typed_config": reader}]
         # The filter believes any peer, so the connections of other peers must find no chain.
-        peers = admitting.ranges_of(options.proxy_protocol)
+        peers = admission.ranges_of(options.proxy_protocol)
         only = {"filter_chain_match": {"direct_source_prefix_ranges": peers}}
         listener["filter_chains"] = [chain | only]
     return listener
@@ -224,23 +224,23 @@ def _filters(of_callees: Sequence[Resource]) -> list[Resource]:
     measured = {"request_mutations": [copy, {"remove": LENGTH_HEADER}]}
     return [
         fixed(
-            admitting.GZIP,
+            admission.GZIP,
             "compressor.v3.Compressor",
             compressor_library=gzip,
             response_direction_config=responses,
         ),
-        fixed(admitting.AFFINITY, "stateful_session.v3.StatefulSession"),
-        fixed(admitting.HEADERS, "header_mutation.v3.HeaderMutation"),
-        fixed(admitting.BACK, "lua.v3.Lua", default_source_code=admitting.back_script()),
-        fixed(admitting.CORS, "cors.v3.Cors"),
-        fixed(admitting.ORIGIN, "header_mutation.v3.HeaderMutation", mutations=no_origin),
-        fixed(admitting.ADDRESSES, "rbac.v3.RBAC"),
-        discovered(admitting.TOKENS, "jwt_authn.v3.JwtAuthentication", is_off=True),
-        discovered(admitting.SCRIPT, "lua.v3.Lua", is_off=False),
+        fixed(admission.AFFINITY, "stateful_session.v3.StatefulSession"),
+        fixed(admission.HEADERS, "header_mutation.v3.HeaderMutation"),
+        fixed(admission.BACK, "lua.v3.Lua", default_source_code=admission.back_script()),
+        fixed(admission.CORS, "cors.v3.Cors"),
+        fixed(admission.ORIGIN, "header_mutation.v3.HeaderMutation", mutations=no_origin),
+        fixed(admission.ADDRESSES, "rbac.v3.RBAC"),
+        discovered(admission.TOKENS, "jwt_authn.v3.JwtAuthentication", is_off=True),
+        discovered(admission.SCRIPT, "lua.v3.Lua", is_off=False),
         *of_callees,
-        {"name": admitting.HOLD, "disabled": True, "typed_config": _body_length()},
-        fixed(admitting.LENGTH, "header_mutation.v3.HeaderMutation", mutations=measured),
-        {"name": admitting.PAUSE, "disabled": True, "typed_config": _pause()},
+        {"name": admission.HOLD, "disabled": True, "typed_config": _body_length()},
+        fixed(admission.LENGTH, "header_mutation.v3.HeaderMutation", mutations=measured),
+        {"name": admission.PAUSE, "disabled": True, "typed_config": _pause()},
         fixed("router", "router.v3.Router", is_off=False, suppress_envoy_headers=True),
     ]
 
@@ -299,7 +299,7 @@ def _client_address(trusted: Sequence[str]) -> Resource:
         return {"use_remote_address": True, "skip_xff_append": True}
     settings = extension(
         "http.original_ip_detection.xff.v3.XffConfig",
-        xff_trusted_cidrs={"cidrs": admitting.ranges_of(trusted)},
+        xff_trusted_cidrs={"cidrs": admission.ranges_of(trusted)},
         skip_xff_append=True,
     )
     return {"original_ip_detection_extensions": [{"name": "xff", "typed_config": settings}]}

@@ -21,11 +21,11 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsSer
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from ssgovern.errors import UnavailableError
+from ssgovern.gateway.agent.proxy_driver import ProxyDriver
 from ssgovern.gateway.agent.source import AgentContext
-from ssgovern.gateway.agent.steering import ProxyDriver
 from ssgovern.gateway.envoy.supervisor import EnvoySupervisor
 from ssgovern.gateway.reporting import statistics
-from ssgovern.gateway.reporting.counting import Called, ProxyTally, routes_by_cluster
+from ssgovern.gateway.reporting.call_counts import Called, ProxyTally, routes_by_cluster
 from ssgovern.gateway.reporting.rule_statistics import RuleStatistics
 from ssgovern.gateway.reporting.spans import call_span
 from ssgovern.sdk.calls.context import CallerIdentity

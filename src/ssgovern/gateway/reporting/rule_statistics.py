@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from typing import Literal, NamedTuple
 
 from ssgovern.gateway.compiling.limits import ARRIVING
-from ssgovern.gateway.reporting.counting import divided
+from ssgovern.gateway.reporting.call_counts import divided
 from ssgovern.sdk.rules.language.model import LimitRule, Rule
 
 Outcome = Literal["passed", "refused"]

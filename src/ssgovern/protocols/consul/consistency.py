@@ -10,7 +10,7 @@ import asyncio
 from ssgovern import limits
 from ssgovern.errors import UnavailableError
 from ssgovern.model import Pattern, ServiceKey
-from ssgovern.sdk.client.operating.listing import list_services
+from ssgovern.sdk.client.admin.listing import list_services
 from ssgovern.server.api.foreign.port_topics import CachedServices
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.wire.codec import key_to_wire

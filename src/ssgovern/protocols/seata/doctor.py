@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.capabilities.transactions.admin_client import TransactionOperator
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.protocols.seata.spellings import check_spellings
 from ssgovern.server.health.findings import Finding

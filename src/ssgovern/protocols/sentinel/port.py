@@ -15,7 +15,7 @@ from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, SsGover
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
 from ssgovern.model.hosts import Address, address_in, folded
 from ssgovern.protocols.sentinel import limits
-from ssgovern.protocols.sentinel.reading import FigureReader, Heartbeat
+from ssgovern.protocols.sentinel.metric_fetcher import FigureReader, Heartbeat
 from ssgovern.protocols.sentinel.settings import SentinelSettings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import (

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from ssgovern.capabilities.configuration.cached_items import CachedItems
-from ssgovern.protocols.spring_config.reading import EnvironmentReader
+from ssgovern.protocols.spring_config.environment_reader import EnvironmentReader
+from ssgovern.protocols.spring_config.long_poll import Watchers
 from ssgovern.protocols.spring_config.routes import SpringConfigRoutes
 from ssgovern.protocols.spring_config.settings import SpringConfigSettings
-from ssgovern.protocols.spring_config.watching import Watchers
 from ssgovern.server.node.lifecycle import RunContext
 
 

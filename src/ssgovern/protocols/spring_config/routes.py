@@ -16,14 +16,14 @@ from pydantic import ValidationError
 from ssgovern.capabilities.configuration.content.spring_files import EXTENSIONS, MAIN_LABELS
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP
-from ssgovern.protocols.spring_config.precedence import DEFAULT_PROFILE, SHARED, UnservableError
-from ssgovern.protocols.spring_config.reading import (
+from ssgovern.protocols.spring_config.environment_reader import (
     Environment,
     EnvironmentQuery,
     EnvironmentReader,
     is_name,
 )
-from ssgovern.protocols.spring_config.watching import Watch, Watchers, WatchRequest
+from ssgovern.protocols.spring_config.long_poll import Watch, Watchers, WatchRequest
+from ssgovern.protocols.spring_config.precedence import DEFAULT_PROFILE, SHARED, UnservableError
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import (
     JSON,

@@ -22,7 +22,7 @@ from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.runtime.threads import NativeThread, wait_for
 from ssgovern.sdk.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
 from ssgovern.sdk.client.registry import Registry
-from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
+from ssgovern.sdk.configuration.item_follower import ItemFollower, ItemSource
 from ssgovern.sdk.configuration.live import LiveValue
 
 _logger = logging.getLogger("ssgovern.client")

@@ -9,8 +9,8 @@ from typing import Literal, Self, overload
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.sdk.blocking.wrappers import Attribute, Wrapper, reads, waits
-from ssgovern.sdk.client.operating.subscribers import Release
-from ssgovern.sdk.client.registering.registration import Registration as AsyncRegistration
+from ssgovern.sdk.client.admin.subscribers import Release
+from ssgovern.sdk.client.registrations.registration import Registration as AsyncRegistration
 
 
 class Registration(Wrapper[AsyncRegistration]):

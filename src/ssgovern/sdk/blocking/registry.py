@@ -21,7 +21,7 @@ from ssgovern.sdk.blocking.subscription import EventFeed, PrefixSubscription, Su
 from ssgovern.sdk.blocking.thread import LoopThread
 from ssgovern.sdk.blocking.wrappers import makes, waits, waits_for
 from ssgovern.sdk.client import registry as client
-from ssgovern.sdk.client.connecting.tls import TlsOption
+from ssgovern.sdk.client.connections.tls import TlsOption
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.sdk.configuration.blocking import BlockingConfigCalls
 from ssgovern.sdk.transactions.blocking import BlockingTransactionCalls

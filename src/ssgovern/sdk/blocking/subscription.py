@@ -11,10 +11,12 @@ from typing import TypeVar
 
 from ssgovern.model import Instance
 from ssgovern.sdk.blocking.wrappers import Attribute, StreamWrapper, closes, reads, runs, waits
-from ssgovern.sdk.client.following.subscription import PrefixSubscription as AsyncPrefixSubscription
-from ssgovern.sdk.client.following.subscription import Subscription as AsyncSubscription
-from ssgovern.sdk.client.operating.event_feed import EventFeed as AsyncEventFeed
-from ssgovern.sdk.client.operating.observed import Event
+from ssgovern.sdk.client.admin.event_feed import EventFeed as AsyncEventFeed
+from ssgovern.sdk.client.admin.observed import Event
+from ssgovern.sdk.client.subscriptions.subscription import (
+    PrefixSubscription as AsyncPrefixSubscription,
+)
+from ssgovern.sdk.client.subscriptions.subscription import Subscription as AsyncSubscription
 from ssgovern.sdk.client.values import Change
 
 S = TypeVar("S", AsyncSubscription, AsyncPrefixSubscription)

@@ -41,7 +41,7 @@ from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.calls.unknown import UnknownNames
 from ssgovern.sdk.client.capability import kept_with
-from ssgovern.sdk.client.connecting.client_metadata import DEFAULT_CLIENT_NAME, port_of_run
+from ssgovern.sdk.client.connections.client_metadata import DEFAULT_CLIENT_NAME, port_of_run
 from ssgovern.sdk.client.registry import Registry, name_process
 from ssgovern.sdk.configuration.supplied import SUPPLIED
 from ssgovern.sdk.rules import limits

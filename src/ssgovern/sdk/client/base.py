@@ -14,8 +14,8 @@ from ssgovern.model import (
     check_key,
 )
 from ssgovern.sdk.client import arguments
-from ssgovern.sdk.client.connecting.session import ClientSession
-from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.client.connections.session import ClientSession
+from ssgovern.sdk.client.subscriptions.watches import Watches
 
 
 class RegistryBase:

@@ -18,21 +18,21 @@ from ssgovern.model.topics import topic_of
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client import arguments
+from ssgovern.sdk.client.admin.all_nodes import ask_node, known_live_nodes
+from ssgovern.sdk.client.admin.delivery import OnDelivery, subscribers_of, wait_for_delivery
+from ssgovern.sdk.client.admin.listing import Listed, list_all
+from ssgovern.sdk.client.admin.sessions_and_events import ActivityCalls
+from ssgovern.sdk.client.admin.subscribers import Delivery, ServiceSubscribers
 from ssgovern.sdk.client.base import RegistryBase
-from ssgovern.sdk.client.connecting.client_metadata import (
+from ssgovern.sdk.client.connections.client_metadata import (
     DEFAULT_CLIENT_NAME,
     PROCESS_SERVICE,
     service_of_run,
 )
-from ssgovern.sdk.client.connecting.credentials import Credential
-from ssgovern.sdk.client.connecting.retries import RetrySchedule
-from ssgovern.sdk.client.following.documents import ReceivedDocument
-from ssgovern.sdk.client.following.watches import Watches
-from ssgovern.sdk.client.operating.all_nodes import ask_node, known_live_nodes
-from ssgovern.sdk.client.operating.delivery import OnDelivery, subscribers_of, wait_for_delivery
-from ssgovern.sdk.client.operating.listing import Listed, list_all
-from ssgovern.sdk.client.operating.observing import ActivityCalls
-from ssgovern.sdk.client.operating.subscribers import Delivery, ServiceSubscribers
+from ssgovern.sdk.client.connections.credentials import Credential
+from ssgovern.sdk.client.connections.retries import RetrySchedule
+from ssgovern.sdk.client.subscriptions.documents import ReceivedDocument
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.sdk.client.values import Change
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.capability import request_to

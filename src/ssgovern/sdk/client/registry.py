@@ -38,36 +38,36 @@ from ssgovern.model.health import CheckState, HealthCheck
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client import arguments
+from ssgovern.sdk.client.admin.administration import ClusterCalls
+from ssgovern.sdk.client.admin.delivery import OnDelivery, subscribers_of, wait_for_delivery
+from ssgovern.sdk.client.admin.sessions_and_events import ActivityCalls
+from ssgovern.sdk.client.admin.subscribers import Delivery, Release, ServiceSubscribers
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.connecting.addresses import parse_addresses
-from ssgovern.sdk.client.connecting.client_metadata import (
+from ssgovern.sdk.client.connections.addresses import parse_addresses
+from ssgovern.sdk.client.connections.client_metadata import (
     DEFAULT_CLIENT_NAME,
     PROCESS_SERVICE,
     service_of_run,
 )
-from ssgovern.sdk.client.connecting.credentials import TokenSource
-from ssgovern.sdk.client.connecting.session import ClientSession
-from ssgovern.sdk.client.connecting.tls import TlsOption, dialler_of
-from ssgovern.sdk.client.following.cache import Cache
-from ssgovern.sdk.client.following.discovering import DiscoveryCalls
-from ssgovern.sdk.client.following.watches import Watches
-from ssgovern.sdk.client.operating.administration import ClusterCalls
-from ssgovern.sdk.client.operating.delivery import OnDelivery, subscribers_of, wait_for_delivery
-from ssgovern.sdk.client.operating.observing import ActivityCalls
-from ssgovern.sdk.client.operating.subscribers import Delivery, Release, ServiceSubscribers
-from ssgovern.sdk.client.registering.batches import BatchRegistration
-from ssgovern.sdk.client.registering.checking import hold_report
-from ssgovern.sdk.client.registering.draining import DrainSteps, drain_instance
-from ssgovern.sdk.client.registering.own_host import OwnHost, why_unreachable
-from ssgovern.sdk.client.registering.owned_instances import OwnedInstances
-from ssgovern.sdk.client.registering.registration import (
+from ssgovern.sdk.client.connections.credentials import TokenSource
+from ssgovern.sdk.client.connections.session import ClientSession
+from ssgovern.sdk.client.connections.tls import TlsOption, dialler_of
+from ssgovern.sdk.client.registrations.batches import BatchRegistration
+from ssgovern.sdk.client.registrations.draining import DrainSteps, drain_instance
+from ssgovern.sdk.client.registrations.health_checks import hold_report
+from ssgovern.sdk.client.registrations.own_host import OwnHost, why_unreachable
+from ssgovern.sdk.client.registrations.owned_instances import OwnedInstances
+from ssgovern.sdk.client.registrations.registration import (
     Pending,
     Registration,
     check_pairs,
     checked,
     checked_revision,
 )
-from ssgovern.sdk.client.registering.stop_pause import default_pause_s
+from ssgovern.sdk.client.registrations.stop_pause import default_pause_s
+from ssgovern.sdk.client.subscriptions.cache import Cache
+from ssgovern.sdk.client.subscriptions.discovery import DiscoveryCalls
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.sdk.configuration.configuration import ConfigCalls
 from ssgovern.sdk.configuration.supplied import SUPPLIED

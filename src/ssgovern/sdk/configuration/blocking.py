@@ -21,7 +21,7 @@ from ssgovern.sdk.configuration.layers import ConfigLayers as AsyncConfigLayers
 from ssgovern.sdk.configuration.live import LiveValue
 from ssgovern.sdk.configuration.prefix import ConfigChange
 from ssgovern.sdk.configuration.prefix import ConfigPrefix as AsyncConfigPrefix
-from ssgovern.sdk.configuration.reading import Variables
+from ssgovern.sdk.configuration.value_reader import Variables
 from ssgovern.sdk.configuration.values import (
     ConfigVersion,
 )

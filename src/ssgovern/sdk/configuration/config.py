@@ -13,10 +13,10 @@ from typing import TypeVar, cast
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import Usage
-from ssgovern.sdk.configuration.following import ItemSource
+from ssgovern.sdk.configuration.item_follower import ItemSource
 from ssgovern.sdk.configuration.live import LiveValue
-from ssgovern.sdk.configuration.reading import Reader
 from ssgovern.sdk.configuration.supplied import follower_class
+from ssgovern.sdk.configuration.value_reader import Reader
 from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")

@@ -13,12 +13,11 @@ from typing import Any, TypeVar, cast, overload
 from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from ssgovern.model import DEFAULT_GROUP, LogPosition, Pattern, ServiceKey, check_name, check_prefix
 from ssgovern.sdk.client import arguments
+from ssgovern.sdk.client.admin.delivery import OnDelivery
+from ssgovern.sdk.client.admin.subscribers import Delivery, ServiceSubscribers
 from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.connecting.client_metadata import name_for
-from ssgovern.sdk.client.operating.delivery import OnDelivery
-from ssgovern.sdk.client.operating.subscribers import Delivery, ServiceSubscribers
-from ssgovern.sdk.configuration.approving import Approving
+from ssgovern.sdk.client.connections.client_metadata import name_for
 from ssgovern.sdk.configuration.atomicity import ItemState
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.configuration.config import Config
@@ -28,14 +27,15 @@ from ssgovern.sdk.configuration.documents import (
     version_from_wire,
 )
 from ssgovern.sdk.configuration.drafts import new_version
-from ssgovern.sdk.configuration.following import ItemSource
 from ssgovern.sdk.configuration.hazards import codes_in
+from ssgovern.sdk.configuration.item_follower import ItemSource
 from ssgovern.sdk.configuration.layers import ConfigLayers, scoped_items
 from ssgovern.sdk.configuration.limits import CONFIG_REVIEW_MS, CONFIG_REVIEW_MS_MAX
 from ssgovern.sdk.configuration.prefix import ConfigPrefix
-from ssgovern.sdk.configuration.reading import Reader, Variables
+from ssgovern.sdk.configuration.proposals import Approving
 from ssgovern.sdk.configuration.releases import ReleaseCalls
 from ssgovern.sdk.configuration.review import as_published, ask_review, reviewed
+from ssgovern.sdk.configuration.value_reader import Reader, Variables
 from ssgovern.sdk.configuration.values import (
     Audience,
     ChangeWarning,

@@ -7,7 +7,7 @@ from types import MappingProxyType
 from typing import Final
 
 from ssgovern.model import LogPosition
-from ssgovern.sdk.client.following.documents import ReceivedDocument
+from ssgovern.sdk.client.subscriptions.documents import ReceivedDocument
 from ssgovern.sdk.configuration.values import (
     Audience,
     ConfigMember,

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from ssgovern.errors import ClosedError
 from ssgovern.model.topics import split_group
-from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
+from ssgovern.sdk.configuration.item_follower import ItemFollower, ItemSource
 from ssgovern.sdk.configuration.listeners import Listeners
 
 SourceOf = Callable[[str], ItemSource]

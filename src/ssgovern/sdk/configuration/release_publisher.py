@@ -2,7 +2,7 @@
 
 The publisher first prepares every item. It then writes the decision to the shard that the release's
 name hashes to, and finally applies that decision to ("settles") every item. If the publisher dies,
-nodes finish or abandon the release (see `settling`).
+nodes finish or abandon the release (see `releasing.recovery`).
 
 Invariant: a release is published only after all its items are prepared in the same attempt.
 """

@@ -13,7 +13,7 @@ from weakref import WeakSet
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.topics import split_group
-from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
+from ssgovern.sdk.configuration.item_follower import ItemFollower, ItemSource
 from ssgovern.sdk.configuration.values import ConfigVersion
 
 type Items = Mapping[tuple[str, str], ConfigVersion]

@@ -24,7 +24,7 @@ from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.calls.selection.own_lanes import own_lanes, wait_for_lane_rules
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.connecting.client_metadata import name_for, port_of_run
+from ssgovern.sdk.client.connections.client_metadata import name_for, port_of_run
 from ssgovern.sdk.election import limits
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb.election_pb2 import ElectionRequest, ElectionResponse

@@ -25,7 +25,7 @@ from ssgovern.sdk.hooks.facts import LazyFacts, raw_header
 from ssgovern.sdk.hooks.forwarded import TrustedProxies
 from ssgovern.sdk.hooks.header_trust import HeaderTrustPolicy
 from ssgovern.sdk.hooks.routes import asgi_route
-from ssgovern.sdk.hooks.serving import ServedService
+from ssgovern.sdk.hooks.served_service import ServedService
 
 type Scope = MutableMapping[str, Any]
 type Message = MutableMapping[str, Any]

@@ -20,9 +20,9 @@ from types import FrameType
 from typing import Any
 
 from ssgovern.errors import SsGovernError
-from ssgovern.sdk.client.registering.auto_registration import AutoRegistration
-from ssgovern.sdk.client.registering.listening import ListeningSocket
-from ssgovern.sdk.client.registering.stop_pause import GRACE_S
+from ssgovern.sdk.client.registrations.auto_registration import AutoRegistration
+from ssgovern.sdk.client.registrations.listening_sockets import ListeningSocket
+from ssgovern.sdk.client.registrations.stop_pause import GRACE_S
 
 _logger = logging.getLogger("ssgovern.client")
 

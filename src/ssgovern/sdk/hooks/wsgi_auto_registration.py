@@ -23,11 +23,15 @@ from typing import Any
 
 from ssgovern.model import Status
 from ssgovern.runtime.threads import NativeExecutor, NativeThread, thread_id, wait_for
-from ssgovern.sdk.client.registering.auto_registration import AutoRegistration
-from ssgovern.sdk.client.registering.listening import ListeningSocket, is_reached, listening_at
+from ssgovern.sdk.client.registrations.auto_registration import AutoRegistration
+from ssgovern.sdk.client.registrations.listening_sockets import (
+    ListeningSocket,
+    is_reached,
+    listening_at,
+)
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.hooks.served_service import LISTENS_WITHIN_S, ServedService
 from ssgovern.sdk.hooks.server_process import LOOK_S, NUDGE, ServerProcess
-from ssgovern.sdk.hooks.serving import LISTENS_WITHIN_S, ServedService
 
 _logger = logging.getLogger("ssgovern.wsgi")
 

@@ -18,15 +18,15 @@ from ssgovern.errors import ClosedError, InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.model.topics import Usage
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.connecting.addresses import parse_addresses
-from ssgovern.sdk.client.connecting.credentials import Credential
+from ssgovern.sdk.client.connections.addresses import parse_addresses
+from ssgovern.sdk.client.connections.credentials import Credential
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import item_source
-from ssgovern.sdk.configuration.following import ItemFollower
-from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.item_follower import ItemFollower
+from ssgovern.sdk.configuration.value_reader import Reader
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.telemetry.collectors import find_collectors
-from ssgovern.sdk.telemetry.posting import CollectorEndpoint
+from ssgovern.sdk.telemetry.http_sender import CollectorEndpoint
 from ssgovern.sdk.telemetry.settings import (
     NAMESPACE_ITEM,
     SettingChanges,

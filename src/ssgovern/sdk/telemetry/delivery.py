@@ -15,10 +15,10 @@ from collections.abc import Mapping
 
 from ssgovern.errors import PermissionDeniedError, UnavailableError
 from ssgovern.runtime.backoff import Backoff
-from ssgovern.sdk.telemetry import limits, posting
+from ssgovern.sdk.telemetry import http_sender, limits
 from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder
+from ssgovern.sdk.telemetry.http_sender import CollectorEndpoint
 from ssgovern.sdk.telemetry.outbox import ReportOutbox
-from ssgovern.sdk.telemetry.posting import CollectorEndpoint
 
 _logger = logging.getLogger("ssgovern.reporter")
 
@@ -87,12 +87,12 @@ class ReportSender:
         self, outbox: ReportOutbox, sender: Mapping[str, str], endpoint: CollectorEndpoint
     ) -> bool:
         try:
-            with posting.connect(endpoint) as connection:
+            with http_sender.connect(endpoint) as connection:
                 report = outbox.report_for(endpoint.id, time.monotonic())
                 for name, value in sender.items():
                     setattr(report, name, value)
                 report.sent_ms = round(time.time() * 1000.0)
-                posting.post(connection, self._finder.with_present_token(endpoint), report)
+                http_sender.post(connection, self._finder.with_present_token(endpoint), report)
         except PermissionDeniedError:
             outbox.abandon(endpoint.id)
             raise

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 
 from ssgovern.sdk.transactions.barrier_table import BarrierTables, begin_with, ending
 from ssgovern.sdk.transactions.databases import SQLITE, LocalDatabase, columns_of
-from ssgovern.sdk.transactions.discarding import discarded, ways_to_end
+from ssgovern.sdk.transactions.discarded_writes import discarded, ways_to_end
 from ssgovern.sdk.transactions.values import Refused
 from ssgovern.wire.pb import transactions_pb2 as pb
 

@@ -24,7 +24,7 @@ from ssgovern.sdk.transactions.barrier_table import BarrierTables
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.databases import like_a_request
 from ssgovern.sdk.transactions.handlers import StepHandler
-from ssgovern.sdk.transactions.initiating import Initiator, reason_of
+from ssgovern.sdk.transactions.initiator import Initiator, reason_of
 from ssgovern.sdk.transactions.slots import Slots
 from ssgovern.sdk.transactions.step import OrderName, Step
 from ssgovern.sdk.transactions.sync_adapter import EitherWith, OnLoop, resolved

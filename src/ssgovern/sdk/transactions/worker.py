@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from ssgovern.errors import ClosedError, Retry, SsGovernError
 from ssgovern.model import NodeId
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes
 from ssgovern.sdk.transactions import limits, validation
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import transactions_pb2 as pb

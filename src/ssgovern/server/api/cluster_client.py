@@ -18,16 +18,16 @@ from google.protobuf.message import Message
 from ssgovern import limits
 from ssgovern.errors import ShuttingDownError, SsGovernError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId, check_name
-from ssgovern.sdk.client.connecting.session import ClientSession
-from ssgovern.sdk.client.following.view import PositionView, TopicView
-from ssgovern.sdk.client.following.watch import Target
-from ssgovern.sdk.client.following.watches import Watches
-from ssgovern.sdk.client.operating import all_nodes
-from ssgovern.sdk.client.operating.applications import applications_of
-from ssgovern.sdk.client.operating.audit import ANY_ENTRY, AuditFilter, AuditPage, audit_page
-from ssgovern.sdk.client.operating.observed import EventFilter, EventPage
-from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
+from ssgovern.sdk.client.admin import all_nodes
+from ssgovern.sdk.client.admin.applications import applications_of
+from ssgovern.sdk.client.admin.audit import ANY_ENTRY, AuditFilter, AuditPage, audit_page
+from ssgovern.sdk.client.admin.observed import EventFilter, EventPage
+from ssgovern.sdk.client.admin.subscribers import ServiceSubscribers
+from ssgovern.sdk.client.connections.session import ClientSession
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.subscriptions.view import PositionView, TopicView
+from ssgovern.sdk.client.subscriptions.watch import Target
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.server.api.remote_changes import RemoteChanges
 from ssgovern.server.service.relayed import RELAY_ROLE
 from ssgovern.transport.shares import Shares

@@ -1,8 +1,8 @@
 """Reports which shards on other nodes have changed, without the changes themselves.
 
-The node's client tracks only positions (`client.following.view.PositionView`), so following a large
-group stores the names of its services but not their instances. Invariant: `take` returns every
-shard that changed since the previous call, however long ago that was.
+The node's client tracks only positions (`client.subscriptions.view.PositionView`), so following a
+large group stores the names of its services but not their instances. Invariant: `take` returns
+every shard that changed since the previous call, however long ago that was.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from typing import Protocol
 
 from ssgovern.errors import ClosedError, ShuttingDownError
 from ssgovern.model import Reach, ShardId, shard_of
-from ssgovern.sdk.client.following.documents import ReceivedDocument
-from ssgovern.sdk.client.following.watch import Reader, Target, Watch
+from ssgovern.sdk.client.subscriptions.documents import ReceivedDocument
+from ssgovern.sdk.client.subscriptions.watch import Reader, Target, Watch
 from ssgovern.sdk.client.values import Change
 
 
 class WatchSource(Protocol):
-    """A source of watches; implemented by `client.following.watches.Watches`."""
+    """A source of watches; implemented by `client.subscriptions.watches.Watches`."""
 
     def open(self, target: Target, reader: Reader[ReceivedDocument]) -> Watch[ReceivedDocument]:
         """Add a reader to the watch of a target, and return the watch."""

@@ -19,9 +19,9 @@ from contextlib import asynccontextmanager, suppress
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.sdk.client.connecting.credentials import ChallengeResponder
-from ssgovern.sdk.client.connecting.tls import Tls
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.connections.credentials import ChallengeResponder
+from ssgovern.sdk.client.connections.tls import Tls
 from ssgovern.sdk.client.registry import connect
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.node.access.setup import open_access

@@ -35,9 +35,9 @@ from ssgovern.model import (
 )
 from ssgovern.model.hosts import parse_address
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.sdk.client.connecting.credentials import ChallengeResponder
-from ssgovern.sdk.client.connecting.links import OwnNode
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.connections.credentials import ChallengeResponder
+from ssgovern.sdk.client.connections.links import OwnNode
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.foreign.port_loads import PortLoads

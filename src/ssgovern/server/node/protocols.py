@@ -19,7 +19,7 @@ from ssgovern.model.hosts import Address
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group
 from ssgovern.runtime import Runtime
-from ssgovern.sdk.client.operating.listing import list_services
+from ssgovern.sdk.client.admin.listing import list_services
 from ssgovern.server.api.foreign.callers import Callers
 from ssgovern.server.api.foreign.context import PortTls, ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter

@@ -27,7 +27,7 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.subscriptions import SubscriptionTable, Target
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId, shard_of
 from ssgovern.model.topics import UNVERSIONED, Usage, split_group
-from ssgovern.sdk.client.operating.delivery import CONFIRM_S
+from ssgovern.sdk.client.admin.delivery import CONFIRM_S
 from ssgovern.server.service.min_positions import READ_PAUSE_S, MinPosition, MinPositions
 from ssgovern.server.service.offline_subscribers import OfflineSubscriber, OfflineSubscribers
 from ssgovern.server.service.receiver import PushReceiver, SubscriberIdentity

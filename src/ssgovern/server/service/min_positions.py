@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 
 from ssgovern.errors import ShardUnavailableError, SsGovernError
 from ssgovern.model import LogPosition, ServiceKey, shard_of
-from ssgovern.sdk.client.connecting.session import ClientSession
-from ssgovern.sdk.client.following.view import TopicView
-from ssgovern.sdk.client.following.watch import Watch
-from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.client.connections.session import ClientSession
+from ssgovern.sdk.client.subscriptions.view import TopicView
+from ssgovern.sdk.client.subscriptions.watch import Watch
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2, raw_pb2

@@ -15,7 +15,7 @@ from ssgovern.bridges.kubernetes.syncing import EVERY_SERVICE, PersistentSide
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
 from ssgovern.bridges.migrate.mirror import PutCopy
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from ssgovern import Instance, Status
+from ssgovern.bridges.kubernetes.deployments import deployment_of
 from ssgovern.bridges.kubernetes.exporting import Exporter, ExportPlan, kubernetes_name
 from ssgovern.bridges.kubernetes.importing import ImportMirror, Imports
 from ssgovern.bridges.kubernetes.objects import SERVICES, SLICES, KubeObject, ObjectKind
-from ssgovern.bridges.kubernetes.scaling import deployment_of
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
 from ssgovern.errors import ConfigError
 

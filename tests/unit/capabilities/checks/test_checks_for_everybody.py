@@ -14,7 +14,7 @@ from support.ports import free_port
 
 import ssgovern
 from ssgovern import CheckState, HealthCheck
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 INSTANCES = "/api/v1/namespaces/default/services/default/orders/instances"
 

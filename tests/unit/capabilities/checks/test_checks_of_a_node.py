@@ -17,7 +17,7 @@ from ssgovern.core.registry.health import full_checks
 from ssgovern.core.replication.proposals import NO_WAITER
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import SessionId, shard_of
-from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseGrant, Registrar
 from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.pb.model_pb2 import (

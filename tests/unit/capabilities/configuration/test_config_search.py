@@ -6,7 +6,7 @@ import pytest
 from support.nodes import config_of, run_world, serving
 
 import ssgovern
-from ssgovern.capabilities.configuration.content.searching import SearchMatch, find
+from ssgovern.capabilities.configuration.content.text_search import SearchMatch, find
 from ssgovern.errors import LimitExceededError
 from ssgovern.sdk.configuration import limits
 from ssgovern_sim.world.runtime import SimRuntime

@@ -22,7 +22,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition
 from ssgovern.model.names import SYSTEM_NAMESPACE
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import access_pb2, model_pb2, native_pb2
 from ssgovern.wire.pb import configuration_pb2 as pb

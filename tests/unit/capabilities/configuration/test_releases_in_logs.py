@@ -10,7 +10,7 @@ from support.marks import sampled
 
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
+from ssgovern.capabilities.configuration.releasing.participant import PreparedItems
 from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import (

@@ -10,7 +10,7 @@ from support.pollers import PolledCluster, Poller, ask, until, with_polled_clust
 
 import ssgovern
 from ssgovern.capabilities.polling.polled_topics import PolledTopics
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.configuration.limits import CONFIG_INLINE_BYTES_MAX
 
 

@@ -17,9 +17,9 @@ from ssgovern.capabilities.polling import polled_topics, programs
 from ssgovern.capabilities.polling.poll import Poll
 from ssgovern.capabilities.polling.shared_copy import SharedCopy
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
-from ssgovern.sdk.client.following.view import TopicView
-from ssgovern.sdk.configuration.following import ItemFollower
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
+from ssgovern.sdk.client.subscriptions.view import TopicView
+from ssgovern.sdk.configuration.item_follower import ItemFollower
 from ssgovern.server.api.topics import cache
 
 _KINDS = Poll, programs.Program, PollingSubscriber, SharedCopy, RuleFeed, ItemFollower, TopicView

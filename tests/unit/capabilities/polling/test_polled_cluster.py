@@ -12,7 +12,7 @@ from support.pollers import PolledCluster, Poller, ask, until, with_polled_clust
 import ssgovern
 from ssgovern.model import LogPosition, ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
-from ssgovern.sdk.client.operating.delivery import wait_for_delivery
+from ssgovern.sdk.client.admin.delivery import wait_for_delivery
 from ssgovern.server.api.foreign.port_loads import TOLERATED_CLIENTS
 
 _ROUTE = "{{kind: route, service: '{}', rules: [{{to: {{version: {}}}}}]}}"

@@ -10,7 +10,7 @@ from support.streamers import Socket, Streamer
 
 from ssgovern.capabilities.configuration.guards import REVEAL
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.api.http.websocket import MESSAGE_BYTES_MAX
 
 

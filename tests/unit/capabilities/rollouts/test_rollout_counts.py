@@ -25,7 +25,7 @@ from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.queries import VersionsQuery
 from ssgovern.collector.federation import parse_question
 from ssgovern.errors import UnavailableError
-from ssgovern.gateway.reporting.counting import routes_by_cluster
+from ssgovern.gateway.reporting.call_counts import routes_by_cluster
 from ssgovern.gateway.reporting.statistics import growth, read_totals
 from ssgovern.wire.pb import telemetry_pb2 as pb
 

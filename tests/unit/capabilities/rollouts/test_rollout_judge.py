@@ -20,7 +20,7 @@ from ssgovern.capabilities.rollouts.observer import TelemetryObserver
 from ssgovern.capabilities.rollouts.preflight import completed
 from ssgovern.capabilities.rollouts.record import RolloutRecord, record_of, state_of
 from ssgovern.capabilities.rollouts.states import machine
-from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.operations import AlarmOperations
 from ssgovern.sdk.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.server.api.http.console.rendering import Assets, Renderer
 

@@ -32,7 +32,7 @@ from ssgovern.capabilities.rollouts.model import (
 )
 from ssgovern.capabilities.rollouts.preflight import completed
 from ssgovern.capabilities.rollouts.record import RolloutRecord, record_of, state_of
-from ssgovern.capabilities.rollouts.states import machine, steering
+from ssgovern.capabilities.rollouts.states import machine, traffic_plan
 from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.capabilities.rollouts.view import view_of
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
@@ -593,7 +593,7 @@ def test_without_an_old_instance_the_baseline_judges(how: str) -> None:
 def test_the_old_version_gets_the_calls_if_it_returns_before_the_verdict() -> None:
     run = left_alone("deployed first")
     assert run.wait(60, WELL, Calls(), old=0, before=SOUND) == ("watching", 100)
-    assert '"v2"' not in steering.route_text(run.rollout)
+    assert '"v2"' not in traffic_plan.route_text(run.rollout)
     assert run.wait(40) == ("judging", 5)
 
 
@@ -631,7 +631,7 @@ def instance(number: int, version: str, host: str = "a") -> Instance:
 
 def marked(rollout: Rollout, instances: list[Instance]) -> dict[str, tuple[bool, float]]:
     """Apply the marks in place until nothing changes; return each instance's switch and weight."""
-    while marks := steering.plan_marks(rollout, instances):
+    while marks := traffic_plan.plan_marks(rollout, instances):
         for before, enabled, weight in marks:
             index = [member.id for member in instances].index(before.id)
             change = {"weight": weight} if enabled is None else {"enabled": enabled}
@@ -656,7 +656,7 @@ def test_a_version_stays_text_in_the_rule(version: str, old: str) -> None:
         ]
 
     def rules() -> list[Any]:
-        found = check_text(steering.route_text(run.rollout)).document.rules
+        found = check_text(traffic_plan.route_text(run.rollout)).document.rules
         assert all(isinstance(rule, RouteRule) for rule in found)
         return [*found]
 
@@ -712,15 +712,15 @@ def test_a_rolled_back_version_stays_out_until_it_is_admitted() -> None:
     rollout.marks = rollout.marks._replace(is_tidy=True)
     instances = [instance(1, "v3"), replace(instance(2, "v2"), healthy=False)]
     assert [*marked(rollout, instances).values()] == [(True, 100), (False, 100)]
-    assert '"!v2"' in steering.route_text(rollout, has_losers=False)
+    assert '"!v2"' in traffic_plan.route_text(rollout, has_losers=False)
     own = check_text("{kind: route, service: orders, rules: [{to: {zone: a}}]}")
-    check_beside(own, [check_text(steering.route_text(rollout, has_losers=False)).document])
+    check_beside(own, [check_text(traffic_plan.route_text(rollout, has_losers=False)).document])
     assert "ss-govern rollout admit orders v2" in wording.kept_out(rollout)
     with pytest.raises(NotFoundError, match="name one of v2"):
         machine.admit(rollout, "v9")
     machine.admit(rollout, "")
     assert marked(rollout, instances)["a:2"] == (True, 100)
-    assert steering.route_text(rollout, has_losers=False) == ""
+    assert traffic_plan.route_text(rollout, has_losers=False) == ""
 
 
 def test_the_retired_version_is_the_last_resort_before_one_that_was_rolled_back() -> None:
@@ -752,7 +752,7 @@ def test_lanes_and_copies_of_other_sites_are_neither_counted_nor_marked() -> Non
     instances += [
         replace(instance(3 + n, "v2"), metadata=metadata) for n, metadata in enumerate(others)
     ]
-    assert [len(side) for side in steering.sides_of(run.rollout, instances)] == [1, 1]
+    assert [len(side) for side in traffic_plan.sides_of(run.rollout, instances)] == [1, 1]
     assert [on for on, _ in marked(run.rollout, instances).values()] == [True, False, True, True]
 
 
@@ -762,7 +762,7 @@ def test_a_cohort_has_whole_hosts_and_others_in_the_second_try() -> None:
     rollout.fleet = rollout.fleet._replace(old_instances=6)
     for strikes, percent, hosts in ((0, 5, "aa"), (0, 99, "aabb"), (1, 0, ""), (1, 5, "cc")):
         rollout.strikes, rollout.phase = strikes, Running("shifting", percent)
-        steering.choose_cohort(rollout, instances)
+        traffic_plan.choose_cohort(rollout, instances)
         assert "".join(member[0] for member in rollout.marks.cohort) == hosts
 
 

@@ -16,7 +16,7 @@ from ssgovern.capabilities.rollouts.judging import caller_blame
 from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.record import RolloutRecord, record_of, state_of
-from ssgovern.capabilities.rollouts.states import machine, steering, takeover, transitions
+from ssgovern.capabilities.rollouts.states import machine, takeover, traffic_plan, transitions
 from ssgovern.capabilities.rollouts.states.round import (
     Effect,
     ItemVersions,
@@ -49,7 +49,7 @@ def play_round(walk: Walk, record: Any) -> Any:
         seen["doubtful"] = seen["doubtful"] and Wait.parse(
             "calls", "alarm-{} {}".format(*seen["doubtful"])
         )
-        sides = steering.sides_of(rollout, walk.instances)
+        sides = traffic_plan.sides_of(rollout, walk.instances)
         round_.advance(RoundObservation(walk.now_ms, *map(len, sides), **seen))
     effects, after = round_.finish(""), stored(rollout)
     changes = [mark for mark in effects if not isinstance(mark, Effect)]

@@ -9,11 +9,11 @@ import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
-from ssgovern.capabilities.rules.enforcement.judging import process_statuses, sentinel_items
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus, Shortfall
+from ssgovern.capabilities.rules.enforcement.verdicts import process_statuses, sentinel_items
 from ssgovern.capabilities.rules.enforcement.wording import CAUSES
 from ssgovern.model import Instance
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers.reports import reported_by, reported_by_poller
 from ssgovern.sdk.rules.enforcers.sdk import KNOWN_FEATURES
 from ssgovern.sdk.rules.enforcers.starter import DUBBO_LANES

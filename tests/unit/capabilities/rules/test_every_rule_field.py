@@ -12,7 +12,7 @@ import pytest
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.source import read_yaml
 from ssgovern.capabilities.rules.checking.yaml_edits import rewritten
-from ssgovern.capabilities.rules.console import forms, placing
+from ssgovern.capabilities.rules.console import forms, rule_placement
 from ssgovern.capabilities.rules.console.fields import FORMS, RuleField
 from ssgovern.capabilities.rules.sentences import METRIC_WORDS, sentence
 from ssgovern.errors import InvalidArgumentError
@@ -223,7 +223,7 @@ def test_a_new_rule_comes_before_a_wider_one(rules: str, expected: str) -> None:
     """It would never match otherwise. Comments stay with their rules."""
     head, new = "kind: call\nservice: a\nrules:", {"match": {"path": "/a"}}
     data = check_text(head + rules).source.data()
-    data["rules"].insert(placing.index_for(data, new), new)
+    data["rules"].insert(rule_placement.index_for(data, new), new)
     assert rewritten(head + rules, data) == head + expected
 
 
@@ -236,4 +236,4 @@ def test_a_new_entry_joins_the_document_with_its_hosts(hosts: object, part: str)
     main = DocumentName("gateway", "entry")
     parts = {"": ["a.test"], "bc": ["b.test", "c.test"], "d-test": ["d.test"]}
     present = {main._replace(part=name): lines for name, lines in parts.items()}
-    assert placing.document_for(main, hosts, present).part == part
+    assert rule_placement.document_for(main, hosts, present).part == part

@@ -13,7 +13,7 @@ from ssgovern.capabilities.rules.checking.source import split_documents
 from ssgovern.capabilities.rules.importers import istio, polaris, sentinel
 from ssgovern.capabilities.rules.importers.conversion import Converted, convert
 from ssgovern.capabilities.rules.java import sentinel as serving
-from ssgovern.capabilities.rules.java.checking import left_out
+from ssgovern.capabilities.rules.java.coverage import left_out
 from ssgovern.sdk.rules.language.model import RuleDocument, RuleSet
 from ssgovern.sdk.rules.language.reference import holds
 from ssgovern.sdk.rules.language.request import PlainRequest

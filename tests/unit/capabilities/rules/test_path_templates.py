@@ -10,7 +10,7 @@ import pytest
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.overlap import covers
 from ssgovern.capabilities.rules.java import sentinel
-from ssgovern.capabilities.rules.java.checking import left_out
+from ssgovern.capabilities.rules.java.coverage import left_out
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.rules.enforcers.sdk import features_of
 from ssgovern.sdk.rules.language.matching import compile_match, compile_matched_pattern

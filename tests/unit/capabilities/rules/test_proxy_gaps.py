@@ -21,7 +21,7 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 )
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
 from ssgovern.sdk.rules.enforcers.reports import ENFORCERS, gaps_of, reported_by
 from ssgovern.sdk.rules.language.fields import declared_fields, field_at
 from ssgovern.sdk.rules.language.values import Field, duration

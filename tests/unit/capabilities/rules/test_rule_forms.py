@@ -21,7 +21,7 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 )
 from ssgovern.capabilities.rules.store import StoredDocument
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.sdk.rules.language.parsing import as_written
 from ssgovern.server.api.http.console.error_texts import fault
 

@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.checking.switching import with_switch
+from ssgovern.capabilities.rules.checking.switch_edits import with_switch
 from ssgovern.capabilities.rules.commands.files import read_documents
 from ssgovern.capabilities.rules.importers import istio, sentinel
 from ssgovern.capabilities.rules.importers.conversion import convert

@@ -24,11 +24,11 @@ from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.errors import InvalidArgumentError, OverloadedError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.governor import Governor
-from ssgovern.sdk.calls.subscriptions import following
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions import rule_feed
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
 from ssgovern.sdk.calls.subscriptions.rule_synchronizer import HOLD_S
 from ssgovern.sdk.calls.target import CallTarget
-from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.sdk.configuration.review import reviewed
 from ssgovern.sdk.configuration.values import Audience
 from ssgovern.sdk.rules.language.model import RuleSet
@@ -271,7 +271,7 @@ def test_a_node_without_companions_is_followed(monkeypatch: pytest.MonkeyPatch) 
 
 def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client is named if it lacks a feature, or follows the service but no rules."""
-    monkeypatch.setattr(following, "REPORTED_BY_SDK", ("route",))
+    monkeypatch.setattr(rule_feed, "REPORTED_BY_SDK", ("route",))
 
     async def body(_stage: Stage, connect: Connect, admin: ssgovern.Registry) -> None:
         async with (

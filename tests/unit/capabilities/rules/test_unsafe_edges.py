@@ -6,7 +6,7 @@ import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.doctor import unsafe_edges
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.sdk.rules.language.items import GATEWAY_ID, KNOWS_ITS_FRONT, WITHHOLDS_CREDENTIALS
 
 _ENTRIES = """

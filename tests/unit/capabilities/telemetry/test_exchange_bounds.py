@@ -13,7 +13,7 @@ import pytest
 from ssgovern.capabilities.telemetry import exchange, limits
 from ssgovern.collector.store.remote import RemoteSystem
 from ssgovern.errors import LimitExceededError, OverloadedError, UnavailableError
-from ssgovern.sdk.telemetry import posting
+from ssgovern.sdk.telemetry import http_sender
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 OK = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok"
@@ -57,13 +57,16 @@ def trickling(head: bytes) -> Serve:
 @pytest.mark.parametrize("head", ENDLESS, ids=["headers", "body"])
 def test_a_trickling_answer_times_out(head: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     """Both the reporter and the client of other systems stop, although bytes keep arriving."""
-    monkeypatch.setattr(posting, "_EXCHANGE_S", 0.1)
+    monkeypatch.setattr(http_sender, "_EXCHANGE_S", 0.1)
     with serving(trickling(head), trickling(head)) as port:
         with pytest.raises(UnavailableError, match="timed out"):
             RemoteSystem(f"http://127.0.0.1:{port}").post("/", b"", {}, 0.1, 1 << 20)
-        endpoint = posting.CollectorEndpoint("a", "127.0.0.1", port, None, "")
-        with posting.connect(endpoint) as open_, pytest.raises(UnavailableError, match="timed out"):
-            posting.post(open_, endpoint, pb.TelemetryReport())
+        endpoint = http_sender.CollectorEndpoint("a", "127.0.0.1", port, None, "")
+        with (
+            http_sender.connect(endpoint) as open_,
+            pytest.raises(UnavailableError, match="timed out"),
+        ):
+            http_sender.post(open_, endpoint, pb.TelemetryReport())
 
 
 def test_connections_are_reused_until_the_other_system_closes_them() -> None:

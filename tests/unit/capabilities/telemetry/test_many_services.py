@@ -18,9 +18,9 @@ from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
 from ssgovern.capabilities.telemetry.changes.bodies import ChangeScope
 from ssgovern.capabilities.telemetry.changes.instances import from_calls
 from ssgovern.capabilities.telemetry.history import short_history
-from ssgovern.collector.alarms import watching
+from ssgovern.collector.alarms import alarm_states
 from ssgovern.collector.alarms.held_samples import HeldSamples
-from ssgovern.collector.alarms.measuring import measure
+from ssgovern.collector.alarms.rule_queries import measure
 from ssgovern.collector.ingest.deliveries import TelemetryDelivery
 from ssgovern.collector.merging import follow_up, merged
 
@@ -61,14 +61,14 @@ def evaluated(every: tuple[Stores, ...], service: str, when: str) -> tuple[list[
     """Return the services whose alarm fires, and the limits that hide data from it."""
     text = f"kind: alarm\nservice: '{service}'\nrules: [{{name: a, for: 0s, when: {{{when}}}}}]"
     rule: Any = check_text(text).document.rules[0]
-    rules, ledger = watching.AlarmRules({("default", service, "a"): rule}), AlarmLedger()
+    rules, ledger = alarm_states.AlarmRules({("default", service, "a"): rule}), AlarmLedger()
 
     async def ask(query: Any) -> Any:
         return every[0].ask(query, *every[1:])
 
     unused: Any = None
     found = asyncio.run(measure(ask, unused, unused, unused, rules, [AT_MS]))
-    watching.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
+    alarm_states.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
     return [event.service for event in ledger.events], list(found.limits_hit)
 
 
@@ -191,7 +191,7 @@ def test_held_samples_equal_those_that_are_read_anew(tmp_path: Path) -> None:
     """Processes send at their own moments, one stops, and the evaluator skips an interval."""
     text = "kind: alarm\nservice: a\nrules: [{name: a, when: {metric: heap, above: 1GiB}}]"
     rule: Any = check_text(text).document.rules[0]
-    rules, held = watching.AlarmRules({("default", "a", "a"): rule}), dict[str, HeldSamples]()
+    rules, held = alarm_states.AlarmRules({("default", "a", "a"): rule}), dict[str, HeldSamples]()
     with closing(Stores(tmp_path)) as stores:
         for instance, ago_s in ("x", 195), ("y", 175), ("x", 135), ("x", 75):
             used = {"time_ms": NOW_MS - 1000 * ago_s, "name": "jvm.memory.used", "value": ago_s}

@@ -15,7 +15,7 @@ from support.web import Site, in_loop
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.commands.log_tail import followed
 from ssgovern.capabilities.telemetry.queries import QUERIES
-from ssgovern.capabilities.telemetry.streaming import Document, search_pages
+from ssgovern.capabilities.telemetry.sliced_search import Document, search_pages
 from ssgovern.errors import DeadlineExceededError, LimitExceededError, UnavailableError
 
 HOUR_MS = 3_600_000

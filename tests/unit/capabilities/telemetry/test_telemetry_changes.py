@@ -17,7 +17,7 @@ from ssgovern.capabilities.telemetry.changes.lives import InstanceLives
 from ssgovern.capabilities.telemetry.changes.ranking import graph_query
 from ssgovern.collector.store.levels import plan_of
 from ssgovern.model import LogPosition
-from ssgovern.sdk.client.operating.observed import Event, EventKind, FieldChange
+from ssgovern.sdk.client.admin.observed import Event, EventKind, FieldChange
 
 NOW_S, HOUR_S = 1_800_000_000, 3_600
 Run = tuple[str, int, int]

@@ -19,7 +19,7 @@ from ssgovern.errors import (
     RevisionConflictError,
 )
 from ssgovern.runtime.tasks import cancelled
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.transactions import limits
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.worker import Worker

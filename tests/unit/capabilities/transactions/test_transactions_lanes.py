@@ -12,8 +12,8 @@ from support.shops import Shop, in_a_shop
 
 import ssgovern
 from ssgovern import Refused, Step
+from ssgovern.capabilities.transactions.admin_client import TransactionOperator
 from ssgovern.capabilities.transactions.metrics import families
-from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
 
 _ids = count()

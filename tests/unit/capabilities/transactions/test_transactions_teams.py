@@ -12,7 +12,7 @@ from support.transacting import coordinator_of
 
 import ssgovern
 from ssgovern import PermissionDeniedError, Step
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern_sim.world.runtime import SimRuntime
 
 Body = Callable[[ssgovern.Registry, ssgovern.Registry, list[str]], Awaitable[None]]

@@ -21,7 +21,7 @@ from ssgovern.capabilities.telemetry.alarms.delivery import outbox
 from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver, ReceiverList
 from ssgovern.capabilities.telemetry.alarms.evidence import doubt_about
-from ssgovern.capabilities.telemetry.alarms.findings import surveying
+from ssgovern.capabilities.telemetry.alarms.findings import periodic_checks
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmEvent,
     AlarmLedger,
@@ -35,8 +35,8 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 )
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
 from ssgovern.capabilities.telemetry.answers import CallFigures
+from ssgovern.collector.alarms.alarm_states import AlarmRules, PlacedSwitch
 from ssgovern.collector.alarms.evaluator import AlarmEvaluator, Measurements
-from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch
 from ssgovern.errors import (
     OutcomeUnknownError,
     RevisionConflictError,
@@ -740,7 +740,7 @@ def test_minor_alarms_never_hold_back_a_critical_one(
     doubt = doubt_about(ledger, "staging", [("s599", "down", "")])
     assert doubt == ("unread" if item_bytes == 6_000 else None)
 
-    monkeypatch.setattr(surveying, "read_record", lambda *_: asyncio.sleep(0, ledger))
+    monkeypatch.setattr(periodic_checks, "read_record", lambda *_: asyncio.sleep(0, ledger))
     context: Any = SimpleNamespace(cluster=SimpleNamespace(registry=lambda _: asyncio.sleep(0)))
-    [notice] = asyncio.run(surveying.ClusterSurvey(context)._alarms())
+    [notice] = asyncio.run(periodic_checks.ClusterSurvey(context)._alarms())
     assert (notice.level, notice.detail) == ("warning", ledger.limits_hit[0])

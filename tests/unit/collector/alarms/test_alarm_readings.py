@@ -16,8 +16,8 @@ from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
 from ssgovern.capabilities.telemetry.alarms.native import documents_page
-from ssgovern.collector.alarms import watching
-from ssgovern.collector.alarms.measuring import measure
+from ssgovern.collector.alarms import alarm_states
+from ssgovern.collector.alarms.rule_queries import measure
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.rules.language import alarm_conditions
@@ -106,7 +106,7 @@ def fired(stores: Stores | None, service: str, when: str) -> dict[str, Any]:
     """Return the value and `scale_out` of each alarm that fires, by service and subject."""
     text = f"kind: alarm\nservice: '{service}'\nrules: [{{name: a, for: 0s, when: {{{when}}}}}]"
     rule: Any = check_text(text).document.rules[0]
-    rules = watching.AlarmRules({("default", service, "a"): rule})
+    rules = alarm_states.AlarmRules({("default", service, "a"): rule})
 
     async def ask(query: Any) -> Any:
         if stores is None:
@@ -125,7 +125,7 @@ def fired(stores: Stores | None, service: str, when: str) -> dict[str, Any]:
     found = asyncio.run(measure(ask, instances, stuck, link_ages, rules, [AT_MS]))
     assert bool(found.problems) == (stores is None)
     ledger = AlarmLedger()
-    watching.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
+    alarm_states.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
     return {
         f"{e.service} {e.subject}".strip(): (pytest.approx(e.value, rel=0.025), e.scale_out)
         for e in ledger.events
@@ -244,8 +244,8 @@ def test_switches_trust_only_the_marks_that_a_current_service_reports(tmp_path: 
     )
     assert isinstance(alarm, AlarmRule)
     assert isinstance(switch, SwitchRule)
-    placed = watching.PlacedSwitch("default", "default", "new", switch)
-    rules = watching.AlarmRules({("default", "new", "a"): alarm}, [placed])
+    placed = alarm_states.PlacedSwitch("default", "default", "new", switch)
+    rules = alarm_states.AlarmRules({("default", "new", "a"): alarm}, [placed])
 
     async def ask(query: Any) -> Any:
         return stores.ask(query)

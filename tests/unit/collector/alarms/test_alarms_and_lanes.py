@@ -15,9 +15,9 @@ from support.telemetry import NOW_MS, Stores, calls, report
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry.alarms.causes import origin_of_errors
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts, AlarmLedger
-from ssgovern.collector.alarms import watching
+from ssgovern.collector.alarms import alarm_states
 from ssgovern.collector.alarms.lane_members import LaneMembers
-from ssgovern.collector.alarms.measuring import measure
+from ssgovern.collector.alarms.rule_queries import measure
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
@@ -50,7 +50,7 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
 
 def fires(stores: Stores, when: str) -> bool:
     text = f"{{kind: alarm, service: '*', rules: [{{name: a, for: 0s, when: {{{when}}}}}]}}"
-    rules = watching.AlarmRules({("default", "*", "a"): check_text(text).document.rules[0]})
+    rules = alarm_states.AlarmRules({("default", "*", "a"): check_text(text).document.rules[0]})
 
     async def ask(query: Any) -> Any:
         return stores.ask(query)
@@ -61,7 +61,7 @@ def fires(stores: Stores, when: str) -> bool:
     found = asyncio.run(measure(ask, None, None, None, rules, [AT_MS], None, lanes))
     assert not found.problems
     ledger = AlarmLedger()
-    watching.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
+    alarm_states.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
     return bool(ledger.events)
 
 

@@ -17,8 +17,8 @@ from ssgovern.capabilities.telemetry.alarms.evidence import doubt_about
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger, decode, encode
 from ssgovern.capabilities.telemetry.alarms.wording import reading_text
 from ssgovern.capabilities.telemetry.answers import MissingCollector
-from ssgovern.collector.alarms import watching
-from ssgovern.collector.alarms.measuring import measure
+from ssgovern.collector.alarms import alarm_states
+from ssgovern.collector.alarms.rule_queries import measure
 from ssgovern.errors import InvalidArgumentError
 
 START_MS, END_MS = NOW_MS - 300_000, NOW_MS + 40_000
@@ -57,11 +57,11 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
         yield found
 
 
-def rules_of(service: str, when: str, wait: str = "0s") -> watching.AlarmRules:
+def rules_of(service: str, when: str, wait: str = "0s") -> alarm_states.AlarmRules:
     """Return one rule, named `a`."""
     text = f"kind: alarm\nservice: '{service}'\nrules: [{{name: a, for: {wait}, when: {{{when}}}}}]"
     rule: Any = check_text(text).document.rules[0]
-    return watching.AlarmRules({("default", service, "a"): rule})
+    return alarm_states.AlarmRules({("default", service, "a"): rule})
 
 
 @pytest.mark.parametrize(("lane", "expected"), [("", 7), (", lane: ann", 7), (", lane: '*'", 14)])
@@ -80,7 +80,7 @@ def test_a_lane_selects_the_senders(stores: Stores, lane: str, expected: int) ->
     assert readings["shop", ""].value == expected
 
 
-def measured(stores: Stores, rules: watching.AlarmRules, starts_ms: Any, **changes: Any) -> Any:
+def measured(stores: Stores, rules: alarm_states.AlarmRules, starts_ms: Any, **changes: Any) -> Any:
     """Run the queries of some intervals."""
 
     async def ask(query: Any) -> Any:
@@ -95,7 +95,7 @@ def evaluated(stores: Stores, service: str, when: str, **changes: Any) -> tuple[
     rules = rules_of(service, when)
     found = measured(stores, rules, [END_MS - 10_000], **changes)
     ledger = AlarmLedger()
-    watching.evaluate(ledger, rules, found.intervals[END_MS - 10_000], END_MS)
+    alarm_states.evaluate(ledger, rules, found.intervals[END_MS - 10_000], END_MS)
     return ledger.events, list(found.problems)
 
 
@@ -151,9 +151,9 @@ def test_a_quiet_alarm_is_fine_only_with_a_reading(
     """Regression: a rollout took the old version's reading, or none at all, for good news."""
     rules = rules_of(service, f"{ORDERS}, stat: per-call, {when}", "1m")
     found, ledger = measured(stores, rules, [END_MS - 10_000]), AlarmLedger()
-    keys = watching.evaluate(ledger, rules, found.intervals[END_MS - 10_000], END_MS)
-    ledger.rules = watching.watched_rules(ledger, rules, keys)
-    ledger.fine_versions = watching.fine_versions(ledger, rules)
+    keys = alarm_states.evaluate(ledger, rules, found.intervals[END_MS - 10_000], END_MS)
+    ledger.rules = alarm_states.watched_rules(ledger, rules, keys)
+    ledger.fine_versions = alarm_states.fine_versions(ledger, rules)
     stored = decode(AlarmLedger, encode(ledger.stored()))
     assert doubt_about(stored, "default", [("shop", "a", version)]) == doubt
     stored.is_late = True
@@ -167,7 +167,7 @@ def test_catching_up_reads_one_interval_a_minute(stores: Stores) -> None:
     found, ledger = measured(stores, rules, starts_ms), AlarmLedger()
     assert sum(bool(interval["default"].app_metrics) for interval in found.intervals.values()) == 2
     for start_ms in starts_ms:
-        watching.evaluate(ledger, rules, found.intervals[start_ms], start_ms + 10_000)
+        alarm_states.evaluate(ledger, rules, found.intervals[start_ms], start_ms + 10_000)
     assert [event.change for event in ledger.events] == ["firing"]
 
 
@@ -248,4 +248,4 @@ def test_a_percentile_beyond_the_last_bucket_is_only_a_floor(tmp_path: Path) -> 
         assert "add larger buckets" in problem
         rules = rules_of("shop", f"{p99}, above: 5000")
         [data] = measured(stores, rules, [END_MS - 10_000]).intervals.values()
-    assert not watching.evaluate(AlarmLedger(), rules, data, END_MS), "it has no reading"
+    assert not alarm_states.evaluate(AlarmLedger(), rules, data, END_MS), "it has no reading"

@@ -14,7 +14,7 @@ from support.foreign import ADMIN, GUARDED, Served, with_protocols
 from ssgovern.bridges.migrate.item_steps import comment_for
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.protocols.consul import CAPABILITY
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.wire.pb import health_pb2
 
 INTENDED = {"Meta": {"unchecked": "true"}}

@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
 
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 WEB = {"Name": "web", "Port": 80}
 

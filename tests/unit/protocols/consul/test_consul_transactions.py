@@ -12,7 +12,7 @@ import pytest
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
 
 from ssgovern.protocols.consul.store import KeyStore
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 
 def op(verb: str, key: str, value: bytes = b"", **fields: object) -> dict[str, object]:

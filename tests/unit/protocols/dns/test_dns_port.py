@@ -22,7 +22,7 @@ from ssgovern import Instance, Status
 from ssgovern.protocols.dns import messages
 from ssgovern.protocols.dns.names import meaning_of
 from ssgovern.protocols.dns.records import records_of
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.service.serving_status import ServingStatus
 from ssgovern.wire.pb import model_pb2
 

@@ -12,7 +12,7 @@ from support.foreign import ADMIN, GUARDED, Served, with_protocols
 from support.marks import sampled
 
 from ssgovern import Instance, Status
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 JSON = {"accept": "application/json"}
 

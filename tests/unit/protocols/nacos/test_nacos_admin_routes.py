@@ -13,7 +13,7 @@ from support.nacos_tools import controller_registers, terraform_manages
 
 from ssgovern.protocols.nacos.http.routes import CONSOLE_ROUTES, ROUTES
 from ssgovern.protocols.nacos.items import md5_of
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 CLUSTER, INSTANCE = "/nacos/v1/ns/cluster", "/nacos/v1/ns/instance"
 

@@ -33,8 +33,8 @@ from ssgovern.protocols.nacos import limits as nacos_limits
 from ssgovern.protocols.nacos.grpc import owned_instances, server
 from ssgovern.protocols.nacos.grpc.session import NacosSession
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sdk.client.operating.subscribers import Delivery
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.admin.subscribers import Delivery
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter
 from ssgovern.server.api.foreign.port_loads import PortLoads

@@ -13,7 +13,7 @@ import pytest
 from support.foreign import ADMIN, GUARDED, Served
 from support.nacos_clients import hosts, parsed, until_ports, with_nacos
 
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 INSTANCE, BEAT = "/nacos/v1/ns/instance", "/nacos/v1/ns/instance/beat"
 CONFIGS, HISTORY = "/nacos/v1/cs/configs", "/nacos/v1/cs/history"

@@ -22,7 +22,7 @@ from ssgovern.capabilities.clients.listing import list_clients
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 from ssgovern.model.copies import FROM_NACOS_LABEL
 from ssgovern.protocols.nacos.old_tokens import TokenKey
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 SETTINGS = {**GUARDED, "config.keys": "ab" * 32}
 LIST, CONFIGS = "/nacos/v1/ns/instance/list", "/nacos/v1/cs/configs"

@@ -24,8 +24,8 @@ from ssgovern.limits import GRPC_CALLS_MAX
 from ssgovern.protocols.nacos import document, limits
 from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.protocols.nacos.grpc.payload import read_payload
-from ssgovern.protocols.nacos.http.browsing import matches
 from ssgovern.protocols.nacos.http.configs import read_listened
+from ssgovern.protocols.nacos.http.item_search import matches
 from ssgovern.protocols.nacos.http.routes import ROUTES
 from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.server.api.foreign.http import json_bytes

@@ -17,7 +17,7 @@ from ssgovern.capabilities.rules.commands.statuses import unread_by_sentinel
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.protocols.nacos import doctor, limits
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.wire.pb.health_pb2 import HEALTH_DOCTOR, HealthRequest
 
 ITEM = {"dataId": "orders-flow-rules", "group": "SENTINEL_GROUP"}

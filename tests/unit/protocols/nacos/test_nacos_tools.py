@@ -16,7 +16,7 @@ from support.nacos_clients import connected, hosts, with_nacos
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.protocols.nacos.http.multipart import read_multipart
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 CONFIGS, NAMESPACES = "/nacos/v1/cs/configs", "/nacos/v1/console/namespaces"
 SERVICE, CATALOGUE = "/nacos/v1/ns/service", "/nacos/v1/ns/catalog/services"

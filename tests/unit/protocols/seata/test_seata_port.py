@@ -23,7 +23,7 @@ from ssgovern.protocols.seata.discovery import advertised
 from ssgovern.protocols.seata.participants import result_of
 from ssgovern.protocols.seata.settings import SeataSettings
 from ssgovern.protocols.seata.wire import BranchStatus, Code, FrameKind, Status, Type
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb import transactions_pb2 as pb

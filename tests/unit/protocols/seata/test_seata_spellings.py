@@ -10,7 +10,7 @@ import pytest
 from support.foreign import Served, with_protocols
 from support.seata_clients import connected
 
-from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.capabilities.transactions.admin_client import TransactionOperator
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.protocols.seata import CAPABILITY
 from ssgovern.protocols.seata.wire import Code, Type

@@ -22,7 +22,7 @@ from ssgovern.model.hosts import Address
 from ssgovern.protocols.sentinel import limits
 from ssgovern.protocols.sentinel.delivery import IntervalDelivery
 from ssgovern.protocols.sentinel.figures import IntervalFigures
-from ssgovern.protocols.sentinel.reading import FigureReader, Heartbeat
+from ssgovern.protocols.sentinel.metric_fetcher import FigureReader, Heartbeat
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 START_MS = NOW_MS // 10_000 * 10_000 - 60_000

@@ -16,7 +16,7 @@ from ssgovern.capabilities.configuration.commands.waiting import wait_for_progra
 from ssgovern.capabilities.configuration.content.spring_files import spring_documents
 from ssgovern.errors import NotFoundError, UnavailableError
 from ssgovern.protocols.spring_config.precedence import active_profiles
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.api.foreign.port_topics import CachedTopic
 from ssgovern.server.node.config.load import load_config
 

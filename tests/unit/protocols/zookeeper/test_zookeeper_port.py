@@ -28,7 +28,7 @@ from support.waiting import wait_until
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.protocols.zookeeper import limits, wire
 from ssgovern.protocols.zookeeper.wire import Code, Op, WatchEvent
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 
 PROVIDERS = "/dubbo/com.shop.Orders/providers"
 URL = "dubbo://10.0.0.1:20880/com.shop.Orders?group=eu&methods=a,b&version=1.0"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.sdk.client.connecting.addresses import Address, parse_addresses
+from ssgovern.sdk.client.connections.addresses import Address, parse_addresses
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ from stage import Stage, connect
 
 import ssgovern
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.sdk.client.connecting.addresses import Address, parse_addresses
-from ssgovern.sdk.client.connecting.credentials import token_of
+from ssgovern.sdk.client.connections.addresses import Address, parse_addresses
+from ssgovern.sdk.client.connections.credentials import token_of
 from ssgovern_sim.world.runtime import SimRuntime
 
 Call = Callable[[Any], Coroutine[Any, Any, object]]

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssgovern.errors import InvalidArgumentError, ShuttingDownError
-from ssgovern.sdk.client.operating.audit import AuditTail, _places, _text, merged
+from ssgovern.sdk.client.admin.audit import AuditTail, _places, _text, merged
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 from ssgovern_sim.world.runtime import SimRuntime

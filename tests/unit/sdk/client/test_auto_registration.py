@@ -10,9 +10,9 @@ from stage import Stage, connect, key
 from support.waiting import until
 
 from ssgovern.model import Instance, Status
-from ssgovern.sdk.client.registering import stop_pause
-from ssgovern.sdk.client.registering.auto_registration import AutoRegistration, Place
-from ssgovern.sdk.client.registering.stop_pause import GRACE_PERIOD
+from ssgovern.sdk.client.registrations import stop_pause
+from ssgovern.sdk.client.registrations.auto_registration import AutoRegistration, Place
+from ssgovern.sdk.client.registrations.stop_pause import GRACE_PERIOD
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2

@@ -10,7 +10,12 @@ from stage import instance
 
 from ssgovern.model import Instance, Status
 from ssgovern.runtime.backoff import Backoff
-from ssgovern.sdk.client.following.balancer import AVOID_FIRST_S, AVOID_MOST_S, Balancer, Strategy
+from ssgovern.sdk.client.subscriptions.balancer import (
+    AVOID_FIRST_S,
+    AVOID_MOST_S,
+    Balancer,
+    Strategy,
+)
 
 
 def balancer(strategy: Strategy = Strategy.WEIGHTED_RANDOM, zone: str = "") -> Balancer:

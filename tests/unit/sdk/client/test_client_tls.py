@@ -9,7 +9,7 @@ import pytest
 from support.certificates import Papers, ca
 
 import ssgovern
-from ssgovern.sdk.client.connecting.tls import FileDialler, dialler_of
+from ssgovern.sdk.client.connections.tls import FileDialler, dialler_of
 
 
 @pytest.fixture

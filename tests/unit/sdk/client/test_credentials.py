@@ -13,7 +13,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnavailableError,
 )
-from ssgovern.sdk.client.connecting.credentials import ChallengeResponder, Credential, read_token
+from ssgovern.sdk.client.connections.credentials import ChallengeResponder, Credential, read_token
 from ssgovern.transport.channel import Channel
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2

@@ -9,8 +9,8 @@ from google.protobuf.message import Message
 
 from ssgovern.model import SHARDS, LogPosition, NodeId, Pattern, ServiceKey, ShardId
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.following.feeds import WatchStream
-from ssgovern.sdk.client.following.watch import Feed, Watch
+from ssgovern.sdk.client.subscriptions.feeds import WatchStream
+from ssgovern.sdk.client.subscriptions.watch import Feed, Watch
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.sdk.client.connecting.heartbeats import HeartbeatKind, HeartbeatSchedule
+from ssgovern.sdk.client.connections.heartbeats import HeartbeatKind, HeartbeatSchedule
 from ssgovern.wire.pb import native_pb2
 
 LOCAL = "10.0.0.7:40000"

@@ -18,8 +18,8 @@ from ssgovern import ServiceKey
 from ssgovern.errors import UnavailableError
 from ssgovern.model import LogPosition, Pattern
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.following.cache import Cache, CachedList, encode_list, parse_list
-from ssgovern.sdk.client.following.view import ServiceView
+from ssgovern.sdk.client.subscriptions.cache import Cache, CachedList, encode_list, parse_list
+from ssgovern.sdk.client.subscriptions.view import ServiceView
 from ssgovern.wire.codec import instance_to_wire
 from ssgovern_sim.world.runtime import SimRuntime
 

@@ -12,7 +12,7 @@ from stage import Stage, connect
 
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import LogPosition, ServiceKey
-from ssgovern.sdk.client.operating.observed import (
+from ssgovern.sdk.client.admin.observed import (
     Event,
     EventKind,
     SeenEvents,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.sdk.client.operating.pages import merge_pages
+from ssgovern.sdk.client.admin.pages import merge_pages
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import Instance, LogPosition, ServiceKey, shard_of
-from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import error_to_wire, instance_to_wire, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType

@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, NodeId, ShardId
-from ssgovern.sdk.client.connecting.addresses import Address
-from ssgovern.sdk.client.connecting.node_ranking import NodeRanking
-from ssgovern.sdk.client.connecting.shard_map import MAP_GAP, ClientMap, mask_of
+from ssgovern.sdk.client.connections.addresses import Address
+from ssgovern.sdk.client.connections.node_ranking import NodeRanking
+from ssgovern.sdk.client.connections.shard_map import MAP_GAP, ClientMap, mask_of
 from ssgovern.wire.pb import native_pb2
 
 HERE = Address("here", 7420)

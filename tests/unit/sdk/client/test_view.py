@@ -10,8 +10,8 @@ from stage import ids, instance, key
 from support.marks import sampled
 
 from ssgovern.model import ORIGIN, Instance, LogPosition
-from ssgovern.sdk.client.following.changes import ChangeQueue, MergedChange
-from ssgovern.sdk.client.following.view import GAP, ServiceView
+from ssgovern.sdk.client.subscriptions.changes import ChangeQueue, MergedChange
+from ssgovern.sdk.client.subscriptions.view import GAP, ServiceView
 from ssgovern.sdk.client.values import Change
 
 ORDERS = key("orders")

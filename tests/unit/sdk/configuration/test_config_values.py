@@ -19,8 +19,8 @@ import pytest
 from ssgovern.capabilities.configuration.validating.schema import check_fits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.configuration.content import type_of
-from ssgovern.sdk.configuration.reading import Reader
 from ssgovern.sdk.configuration.tree import Tagged
+from ssgovern.sdk.configuration.value_reader import Reader
 from ssgovern.sdk.configuration.values import ConfigVersion
 
 FAULT = object()

@@ -5,7 +5,7 @@ import pytest
 from pydantic_settings import BaseSettings, SettingsConfigDict
 
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.value_reader import Reader
 from ssgovern.sdk.configuration.values import ConfigVersion
 
 

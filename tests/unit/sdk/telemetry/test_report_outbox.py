@@ -28,10 +28,10 @@ from ssgovern.sdk.rules import limits as rule_limits
 from ssgovern.sdk.telemetry import limits as telemetry_limits
 from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder
 from ssgovern.sdk.telemetry.delivery import ReportSender
+from ssgovern.sdk.telemetry.http_sender import CollectorEndpoint
 from ssgovern.sdk.telemetry.inbox import BoundedInbox
 from ssgovern.sdk.telemetry.messages import CallKind, LoggedLine, Measurement, kind_of
 from ssgovern.sdk.telemetry.outbox import ReportOutbox
-from ssgovern.sdk.telemetry.posting import CollectorEndpoint
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 SENDER = {"namespace": "default", "service": "web"}

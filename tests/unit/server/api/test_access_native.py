@@ -23,7 +23,7 @@ from support.nodes import (
 from ssgovern.core.controller.access import AccessState
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.operating.access import TokenUses, merged_uses
+from ssgovern.sdk.client.admin.access import TokenUses, merged_uses
 from ssgovern.server.api.native.access import GUARDS, guarded
 from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.service.access import token_hash

@@ -25,7 +25,7 @@ from ssgovern.capabilities.rollouts import limits as rollout_limits
 from ssgovern.capabilities.rollouts.observer import TelemetryObserver
 from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.model.names import SYSTEM_NAMESPACE
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.api.http.console.audit_text import describe
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.console.rendering import renderers

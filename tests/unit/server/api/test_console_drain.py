@@ -10,7 +10,7 @@ from support.foreign import Served, with_protocols
 from support.ports import free_port
 from support.web import Site, in_loop
 
-from ssgovern.sdk.client.operating.subscribers import Doubt, Subscriber
+from ssgovern.sdk.client.admin.subscribers import Doubt, Subscriber
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
 

@@ -6,8 +6,8 @@ import pytest
 
 from ssgovern.bilingual import LANGUAGES, Language
 from ssgovern.model import LogPosition, ServiceKey
-from ssgovern.sdk.client.operating.audit import AuditPage
-from ssgovern.sdk.client.operating.observed import ClusterFact, Event, EventKind, EventPage
+from ssgovern.sdk.client.admin.audit import AuditPage
+from ssgovern.sdk.client.admin.observed import ClusterFact, Event, EventKind, EventPage
 from ssgovern.server.api.http.console.audit_text import describe
 from ssgovern.server.api.http.console.client_views import audit
 from ssgovern.server.api.http.console.event_views import EventSelection, events

@@ -12,7 +12,7 @@ from support.web import FarNodes, Site, in_loop
 from ssgovern import limits
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, ServiceKey, shard_of
-from ssgovern.sdk.client.operating.audit import AuditPage
+from ssgovern.sdk.client.admin.audit import AuditPage
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.console.query_cache import Instances, QueryCache
 from ssgovern.server.api.http.console.rendering import renderers

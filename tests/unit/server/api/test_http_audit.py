@@ -9,8 +9,8 @@ from support.access_site import BODY, HASH, ORDERS, Guarded, bearer
 from ssgovern import limits
 from ssgovern.core.controller.access import AccessState, Grant, Role, Token
 from ssgovern.errors import UnavailableError
-from ssgovern.sdk.client.operating.audit import AuditPage
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.audit import AuditPage
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.server.api.http.port.auth import CSRF_HEADER
 from ssgovern.server.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import native_pb2

@@ -23,7 +23,7 @@ from ssgovern import limits
 from ssgovern.bilingual import LANGUAGES
 from ssgovern.errors import ShuttingDownError, UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
-from ssgovern.sdk.client.operating.observed import EventKind, FieldChange
+from ssgovern.sdk.client.admin.observed import EventKind, FieldChange
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.http.console import live, views
 from ssgovern.server.api.http.console.console import Console

@@ -20,7 +20,7 @@ from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId, shard_of
 from ssgovern.sdk.client.values import Change
 from ssgovern.server.api.http import bodies
 from ssgovern.server.api.http.answers import Stream
-from ssgovern.server.api.http.endpoints import following
+from ssgovern.server.api.http.endpoints import pattern_watches
 from ssgovern.server.api.http.parameters import ChangesQuery
 from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, TIME_EXTENSION, ApiRequest
 
@@ -221,7 +221,7 @@ def test_the_send_timeout_applies_per_event() -> None:
     )
 
     async def body() -> None:
-        stream = await following.services(site.front.context, asked)
+        stream = await pattern_watches.services(site.front.context, asked)
         assert isinstance(stream, Stream)
         async for event in stream.events:
             if event.startswith(b"event: current"):

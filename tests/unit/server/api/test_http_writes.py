@@ -16,7 +16,7 @@ from support.web import Site
 from ssgovern import limits
 from ssgovern.errors import ErrorCode, OutcomeUnknownError
 from ssgovern.model import LogPosition, session_id_of, shard_of
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.server.api.http import bodies
 from ssgovern.server.api.http.endpoints import leases
 from ssgovern.wire.codec import key_to_wire

@@ -14,7 +14,7 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.operating.observed import Event, EventKind
+from ssgovern.sdk.client.admin.observed import Event, EventKind
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import access_pb2, native_pb2
 

@@ -10,8 +10,8 @@ import pytest
 
 from ssgovern.collector.admission import priority_of_request
 from ssgovern.errors import Cause, UnavailableError
-from ssgovern.sdk.client.connecting.client_metadata import DEFAULT_CLIENT_NAME
-from ssgovern.sdk.client.connecting.tls import FileDialler, Tls
+from ssgovern.sdk.client.connections.client_metadata import DEFAULT_CLIENT_NAME
+from ssgovern.sdk.client.connections.tls import FileDialler, Tls
 from ssgovern.server.api.http.port.priorities import HttpPriorities, priority_at_node
 from ssgovern.server.api.native.gate import native_gate
 from ssgovern.transport.admission import Admission

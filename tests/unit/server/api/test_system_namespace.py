@@ -15,7 +15,7 @@ import ssgovern
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.topics import topic_of
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.wire.codec import key_to_wire

@@ -7,7 +7,7 @@ from support.pollers import API, Poller
 from support.ports import free_port
 
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME
 
 ORDERS = ServiceKey("default", "default", "orders")
 

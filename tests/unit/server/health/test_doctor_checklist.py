@@ -9,7 +9,7 @@ import pytest
 from support.health_reports import DAY_MS, NOW_MS, sound
 
 from ssgovern.cli.doctor.connectivity import Reached, check_reached, closed_ports
-from ssgovern.sdk.client.operating.administration import status_from_wire
+from ssgovern.sdk.client.admin.administration import status_from_wire
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.checklist import check_access, check_denials, check_list
 from ssgovern.server.health.nodes import facts_of

@@ -29,7 +29,7 @@ from ssgovern.core.storage.format import epoch_promise
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition, NodeId
 from ssgovern.model.restores import RESTORE_LEASE
-from ssgovern.sdk.client.following.documents import read_instances
+from ssgovern.sdk.client.subscriptions.documents import read_instances
 from ssgovern.server.node.access import store as access_store
 from ssgovern.server.node.membership import identity as identities
 from ssgovern.server.node.offline import markers

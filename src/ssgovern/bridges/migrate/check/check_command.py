@@ -33,7 +33,7 @@ from ssgovern.cli.output import print_json
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.connecting.tls import Tls
+from ssgovern.sdk.client.connections.tls import Tls
 from ssgovern.server.api.cluster_client import ClusterClient
 
 _DEFAULTS = {"nacos": NACOS_DEFAULTS, "eureka": (8761, "/eureka"), "consul": (8500, "")}

@@ -16,7 +16,7 @@ from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance, valid_key
-from ssgovern.sdk.client.registering.registration import checked
+from ssgovern.sdk.client.registrations.registration import checked
 from ssgovern.sdk.configuration.content import check_size
 from ssgovern.sdk.configuration.values import ConfigItem
 from ssgovern.server.api.cluster_client import ClusterClient

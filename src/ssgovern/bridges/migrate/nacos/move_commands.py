@@ -10,7 +10,7 @@ import click
 
 from ssgovern import limits
 from ssgovern.bridges.migrate.group_bridge import fail
-from ssgovern.bridges.migrate.nacos import ending
+from ssgovern.bridges.migrate.nacos import completion
 from ssgovern.bridges.migrate.nacos.bridge_tasks import MoveOptions, NacosMove
 from ssgovern.bridges.migrate.nacos.check.steps import NacosCheck
 from ssgovern.bridges.migrate.nacos.client import OldNacosClient
@@ -118,7 +118,7 @@ async def finish(
 
     async def work(move: NacosMove) -> int:
         progress = move.progress
-        await ending.require_known(move)
+        await completion.require_known(move)
         was_finished = await move.register.is_finished()
         if not (was_finished or await _may_finish(move, given["logs"], force=force)):
             progress.note("nothing was changed; fix this and try again, or finish with --force")
@@ -185,10 +185,10 @@ async def _dry_run(move: NacosMove) -> int:
 
 async def _remove_copies(move: NacosMove) -> int:
     progress = move.progress
-    await ending.require_known(move)
+    await completion.require_known(move)
     # A wrong password or address must fail before anything is removed.
     await move.nacos.connect(any_version=True)
-    if not await ending.wait_for_bridges(move):
+    if not await completion.wait_for_bridges(move):
         raise click.UsageError("a bridge is running, and would write the copies again; stop it")
     await move.cycle.remove_copies()
     if not (progress.problems or move.is_dry):
@@ -219,9 +219,9 @@ async def _may_finish(move: NacosMove, logs: tuple[Path, ...], *, force: bool) -
 async def _finish(move: NacosMove) -> int:
     progress = move.progress
     await move.register.note_finished()
-    if not await ending.wait_for_bridges(move):
+    if not await completion.wait_for_bridges(move):
         raise click.ClickException("a bridge still runs; stop it, and run this command again.")
-    adopted = await ending.adopt_persistent(move)
+    adopted = await completion.adopt_persistent(move)
     progress.note(await stop_issuing(await move.client.registry()))
     try:
         await move.cycle.remove_copies()

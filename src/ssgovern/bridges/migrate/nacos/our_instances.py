@@ -21,7 +21,7 @@ from ssgovern.model.copies import origin_of
 from ssgovern.model.restores import is_unclaimed
 from ssgovern.protocols.nacos import document
 from ssgovern.protocols.nacos.names import PUBLIC
-from ssgovern.sdk.client.registering.registrar import InstanceRef
+from ssgovern.sdk.client.registrations.registrar import InstanceRef
 from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_from_wire, instance_to_wire

@@ -12,7 +12,7 @@ from ssgovern.cli.doctor.bridges import REPORTS, BridgeReport, bridge_reports
 from ssgovern.errors import NotFoundError, PermissionDeniedError
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.registering.registrar import InstanceRef, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 

@@ -27,8 +27,8 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Instance, ServiceKey, Status, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
-from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
-from ssgovern.sdk.client.registering.registration import checked
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registration import checked
 from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire

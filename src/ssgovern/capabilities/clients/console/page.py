@@ -8,7 +8,7 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.capabilities.clients.finding import UseSearch
+from ssgovern.capabilities.clients.client_search import UseSearch
 from ssgovern.capabilities.clients.listing import list_clients
 from ssgovern.server.api.http.console.calls import ConsoleCall, table_query_of
 from ssgovern.server.api.http.console.rendering import part, span

@@ -69,8 +69,8 @@ from ssgovern.errors import (
     PermissionDeniedError,
     SsGovernError,
 )
-from ssgovern.sdk.client.operating.applications import applications_of
-from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
+from ssgovern.sdk.client.admin.applications import applications_of
+from ssgovern.sdk.client.admin.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.documents import audience_to_wire
 from ssgovern.sdk.configuration.drafts import about_item

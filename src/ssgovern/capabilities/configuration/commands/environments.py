@@ -17,7 +17,7 @@ from ssgovern.capabilities.configuration.commands.transfer import (
 from ssgovern.capabilities.configuration.commands.warnings import check_review, strict_options
 from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.content.difference import DiffLine
-from ssgovern.capabilities.configuration.content.marking import Marked
+from ssgovern.capabilities.configuration.content.inline_diff import Marked
 from ssgovern.capabilities.configuration.environments import comparing
 from ssgovern.capabilities.configuration.environments.differences import (
     ItemContent,

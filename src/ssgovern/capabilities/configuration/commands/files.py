@@ -19,7 +19,7 @@ from typing import IO, NamedTuple, Self
 
 import click
 
-from ssgovern.capabilities.configuration.commands.confirming import Confirmations
+from ssgovern.capabilities.configuration.commands.confirmations import Confirmations
 from ssgovern.errors import NotFoundError, SsGovernError, UnavailableError
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.config import Config

@@ -14,8 +14,8 @@ from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import print_json, print_table
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.namespaces import NamedNamespace
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.client.capability import in_namespace
-from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.namespaces import (
     namespace_names,

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ssgovern.capabilities.configuration.commands.confirming import Confirmations
+from ssgovern.capabilities.configuration.commands.confirmations import Confirmations
 from ssgovern.capabilities.configuration.commands.files import item_warnings, unwritable, write_file
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_OK
@@ -31,8 +31,8 @@ from ssgovern.cli.output import visible
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import Instance
 from ssgovern.runtime.backoff import Backoff
-from ssgovern.sdk.client.following.subscription import Subscription
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.subscriptions.subscription import Subscription
 from ssgovern.sdk.configuration.config import Config
 from ssgovern.sdk.configuration.tree import Unconverted
 

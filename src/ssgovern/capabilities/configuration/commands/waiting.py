@@ -23,8 +23,8 @@ from ssgovern.cli.services.drain import (
     warn_of_dead_nodes,
 )
 from ssgovern.errors import DeadlineExceededError, NotFoundError, UnavailableError
-from ssgovern.sdk.client.operating.delivery import ANSWER_S, OnDelivery
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery, Subscriber
+from ssgovern.sdk.client.admin.delivery import ANSWER_S, OnDelivery
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME, Delivery, Subscriber
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.values import ConfigVersion

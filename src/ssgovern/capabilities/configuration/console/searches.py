@@ -18,7 +18,7 @@ from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.operating.pages import merge_pages
+from ssgovern.sdk.client.admin.pages import merge_pages
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.server.api.http.console.site import SearchHit, Site, place_of
 from ssgovern.server.service.placement import ALL_SHARDS, mask_to_wire

@@ -11,7 +11,7 @@ from difflib import SequenceMatcher
 from itertools import groupby, zip_longest
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.content.marking import Marked, alike, marked
+from ssgovern.capabilities.configuration.content.inline_diff import Marked, alike, marked
 from ssgovern.model.passwords import hidden_lines
 
 _CONTEXT = 3

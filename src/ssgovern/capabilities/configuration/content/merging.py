@@ -11,7 +11,7 @@ from difflib import SequenceMatcher
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.content.difference import COMPARED_MAX
-from ssgovern.capabilities.configuration.content.marking import alike
+from ssgovern.capabilities.configuration.content.inline_diff import alike
 
 MINE, BETWEEN, THEIRS = "<<<<<<< your edit", "=======", ">>>>>>> published meanwhile"
 

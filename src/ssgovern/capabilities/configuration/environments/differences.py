@@ -11,7 +11,7 @@ from itertools import starmap
 from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.configuration.content.difference import Diff, previewed_difference
-from ssgovern.capabilities.configuration.content.marking import Marked, marked
+from ssgovern.capabilities.configuration.content.inline_diff import Marked, marked
 from ssgovern.capabilities.configuration.environments.keys import (
     KeyValue,
     keys_of,

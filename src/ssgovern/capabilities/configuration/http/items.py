@@ -15,7 +15,7 @@ from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.items_for import NEWEST, ItemsFor
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey, valid_key
-from ssgovern.sdk.client.operating.pages import merge_pages
+from ssgovern.sdk.client.admin.pages import merge_pages
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.configuration.drafts import new_version
 from ssgovern.sdk.configuration.values import ChangeWarning

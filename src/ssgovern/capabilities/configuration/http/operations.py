@@ -6,7 +6,7 @@ from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.http import (
     bodies,
     followers,
-    following,
+    item_watches,
     items,
     parameters,
     proposals,
@@ -40,7 +40,7 @@ OPERATIONS = (
         "number, or the trial's if there is one. Long-polls with `wait`; streams changes as "
         "text/event-stream",
         bodies.ConfigContent,
-        following.item,
+        item_watches.item,
         parameters.ConfigQuery,
         (*FORWARDED, ErrorCode.NOT_FOUND),
         action="config-read",
@@ -55,7 +55,7 @@ OPERATIONS = (
         "Changes since a position to a group's items, optionally filtered by prefix. Long-polls "
         "with `wait`; streams as text/event-stream",
         bodies.ConfigChanges,
-        following.changes,
+        item_watches.changes,
         ChangesQuery,
         FORWARDED,
         action="config-read",

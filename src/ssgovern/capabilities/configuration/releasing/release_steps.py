@@ -2,7 +2,7 @@
 
 The entry that prepares an item is proposed by the module `service` instead, because it needs the
 same validation as a publish. Outcomes are decided when the entries are applied (see `releases` and
-`preparing`).
+`participant`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
+from ssgovern.capabilities.configuration.releasing.participant import PreparedItems
 from ssgovern.capabilities.configuration.releasing.releases import attempt_to_wire
 from ssgovern.core.replication.proposals import Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError

@@ -2,7 +2,7 @@
 
 Pure. A release publishes versions of several items atomically, across shards. The decision is one
 log entry, in the shard that the release's name hashes to. Each item is prepared before that entry
-and settled (committed or rolled back) after it; see `preparing`.
+and settled (committed or rolled back) after it; see `participant`.
 
 Invariants: a release name has at most one attempt, identified by the log position where the attempt
 began. A new attempt replaces an undecided attempt, but a published attempt is kept forever. So if

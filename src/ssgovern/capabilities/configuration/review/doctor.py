@@ -11,8 +11,8 @@ from ssgovern.cli.doctor.visit import DoctorVisit, namespaces_of
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.namespaces import may_be_mistaken
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.client.capability import in_namespace
-from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.hazards import Severity, severity_of
 from ssgovern.sdk.configuration.namespaces import (

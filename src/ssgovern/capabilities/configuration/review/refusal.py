@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from ssgovern.capabilities.configuration.packing import unpack_all
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.formats import (
     CompiledChange,
     HazardFinder,
     claim_on,
 )
+from ssgovern.capabilities.configuration.version_blocks import unpack_all
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.configuration.hazards import (
     EMPTY_SECRET,

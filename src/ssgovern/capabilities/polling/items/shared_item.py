@@ -18,8 +18,8 @@ from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey
 from ssgovern.model.topics import topic_of
-from ssgovern.sdk.client.following.documents import ReceivedDocument
-from ssgovern.sdk.client.following.watch import Watch
+from ssgovern.sdk.client.subscriptions.documents import ReceivedDocument
+from ssgovern.sdk.client.subscriptions.watch import Watch
 from ssgovern.sdk.client.values import Change
 from ssgovern.sdk.configuration.atomicity import ItemState
 from ssgovern.sdk.configuration.audience import AudienceIdentity, is_in

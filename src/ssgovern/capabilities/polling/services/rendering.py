@@ -17,7 +17,7 @@ from pydantic_core import to_json
 from ssgovern.capabilities.polling.services import bodies
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.plans import labels_read_by_callee
-from ssgovern.sdk.client.following.balancer import lacks_only_health
+from ssgovern.sdk.client.subscriptions.balancer import lacks_only_health
 from ssgovern.sdk.rules.enforcers.sdk import KEYS
 from ssgovern.sdk.rules.enforcers.starter import DUBBO_LANES, FULL, SERVES_HTTP, applies_incoming
 from ssgovern.sdk.rules.language import model

@@ -23,10 +23,10 @@ from ssgovern.model import DEFAULT_GROUP, Instance, LogPosition, ServiceKey
 from ssgovern.model.restores import awaits_owners
 from ssgovern.model.topics import split_group
 from ssgovern.sdk.calls.membership import cluster_key
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
 from ssgovern.sdk.calls.subscriptions.rule_synchronizer import RuleSynchronizer
-from ssgovern.sdk.client.following.documents import ReceivedDocument
-from ssgovern.sdk.client.following.watch import Watch
+from ssgovern.sdk.client.subscriptions.documents import ReceivedDocument
+from ssgovern.sdk.client.subscriptions.watch import Watch
 from ssgovern.sdk.client.values import Change
 from ssgovern.sdk.configuration.audience import AudienceIdentity, is_in
 from ssgovern.sdk.configuration.documents import versions_in

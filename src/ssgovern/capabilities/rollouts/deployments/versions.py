@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
-from ssgovern.capabilities.rollouts.states.steering import takes_part
+from ssgovern.capabilities.rollouts.states.traffic_plan import takes_part
 from ssgovern.core.registry.entries import Service
 from ssgovern.model import SHARDS, ServiceKey, ShardId
 from ssgovern.model.instance import version_of

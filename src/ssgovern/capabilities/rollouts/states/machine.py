@@ -1,7 +1,7 @@
 """A rollout's state machine. What the driver saw comes in, and the rollout's progress changes.
 
-The machine has no effects. Rules, marks and trials are derived from its state (`steering`), so a
-driver can take over at any point. `table.py` lists the transitions, and `waits.py` the waits.
+The machine has no effects. Rules, marks and trials are derived from its state (`traffic_plan`), so
+a driver can take over at any point. `table.py` lists the transitions, and `waits.py` the waits.
 
 Invariants: a step passes only on counts or by a person's command, or the verdict says "not judged".
 The judge runs in every state with traffic. A decided outcome never changes. The wanted number of a

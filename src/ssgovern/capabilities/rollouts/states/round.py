@@ -13,7 +13,7 @@ from typing import NamedTuple
 from ssgovern.capabilities.rollouts.judging import evidence
 from ssgovern.capabilities.rollouts.judging.verdict import RoundObservation
 from ssgovern.capabilities.rollouts.model import DOUBTFUL_PORTS, Rollout
-from ssgovern.capabilities.rollouts.states import machine, steering, takeover
+from ssgovern.capabilities.rollouts.states import machine, takeover, traffic_plan
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, StoredDocument
 from ssgovern.model import Instance
 from ssgovern.model.instance import is_of_dubbo
@@ -72,10 +72,10 @@ class Round:
         self.is_idle = rollout.only_keeps_out
         _note_dubbo_ports(rollout, read)
         if rollout.is_alone and rollout.state in ("starting", "preparing", "watching"):
-            steering.note_old_versions(rollout, read.instances)
+            traffic_plan.note_old_versions(rollout, read.instances)
         if rollout.marks.takeover:
             takeover.follow(rollout, takeover.team_route(read.team_routes, now_ms))
-            takeover.watch_hold(rollout, steering.serving(rollout, read.instances), now_ms)
+            takeover.watch_hold(rollout, traffic_plan.serving(rollout, read.instances), now_ms)
 
     def is_applied(self) -> bool:
         """Whether the route, the marks and the trial are as the state calls for."""
@@ -89,18 +89,18 @@ class Round:
         has_moved = rollout.state != self._before.state
         return has_moved and bool(rollout.events[-1].new or rollout.events[-1].caller)
 
-    def finish(self, problem: str) -> list[Effect | Publish | steering.Mark]:
+    def finish(self, problem: str) -> list[Effect | Publish | traffic_plan.Mark]:
         """Return the effects in their order. `problem` is why the last round could not act."""
         rollout, before = self._rollout, self._before
         changes = _plan_changes(rollout, self._read)
         rollout.report = rollout.report._replace(problem=problem)
         if not changes:
-            steering.note_applied(rollout, self._read.instances)
+            traffic_plan.note_applied(rollout, self._read.instances)
         must_store = rollout != before or evidence.position(rollout) != self._counted
         if self.is_idle and changes and before.marks.takeover and not rollout.marks.takeover:
             # The rollout keeps its driver until the rule of an ended takeover is gone.
             must_store = False
-        effects: list[Effect | Publish | steering.Mark] = []
+        effects: list[Effect | Publish | traffic_plan.Mark] = []
         if must_store or changes:
             effects.append(Effect.STORE if must_store else Effect.CONFIRM)
         if rollout.is_decided and not before.is_decided:
@@ -116,7 +116,7 @@ class Round:
 def _note_dubbo_ports(rollout: Rollout, read: RoundInput) -> None:
     new, old = (
         any(is_of_dubbo(instance.metadata) for instance in side) if side else None
-        for side in steering.sides_of(rollout, read.instances)
+        for side in traffic_plan.sides_of(rollout, read.instances)
     )
     found = {
         DOUBTFUL_PORTS: read.doubtful_ports,
@@ -134,9 +134,9 @@ def _note_cautions(rollout: Rollout, seen: RoundObservation) -> None:
         rollout.caution(seen.caller_caution)
 
 
-def _plan_changes(rollout: Rollout, read: RoundInput) -> list[Publish | steering.Mark]:
+def _plan_changes(rollout: Rollout, read: RoundInput) -> list[Publish | traffic_plan.Mark]:
     """Record in the rollout what it is about to mark; return the changes, in order."""
-    changes: list[Publish | steering.Mark] = [*steering.plan_marks(rollout, read.instances)]
+    changes: list[Publish | traffic_plan.Mark] = [*traffic_plan.plan_marks(rollout, read.instances)]
     route = DocumentName.of_rollout(rollout.service).item
     for name, (_, newest), version in (
         (route, read.route, _route(rollout, read)),
@@ -154,12 +154,12 @@ def _route(rollout: Rollout, read: RoundInput) -> pb.ConfigVersion | None:
     if is_taken_over and (not is_steering or rollout.state == "proposed"):
         return None
     if rollout.state == "proposed":
-        if present is None or not (rollout.hold or steering.has_hold(present)):
+        if present is None or not (rollout.hold or traffic_plan.has_hold(present)):
             return None
         rollout = copy(rollout)
         rollout.marks = rollout.marks._replace(takeover=rollout.hold)
-    has_losers = bool(steering.losers(rollout, steering.sides_of(rollout, read.instances)))
-    if not (content := steering.route_text(rollout, has_losers=has_losers).encode()):
+    has_losers = bool(traffic_plan.losers(rollout, traffic_plan.sides_of(rollout, read.instances)))
+    if not (content := traffic_plan.route_text(rollout, has_losers=has_losers).encode()):
         return None if present is None else pb.ConfigVersion(deleted=True)
     if present is not None and present is newest and present.content == content:
         return None
@@ -170,8 +170,8 @@ def _trial(rollout: Rollout, read: RoundInput) -> pb.ConfigVersion | None:
     present, newest = read.config
     if present is None or newest is None or rollout.is_over:
         return None
-    steering.choose_cohort(rollout, read.instances)
-    wanted = steering.plan_trial(rollout, present, newest, read.instances)
+    traffic_plan.choose_cohort(rollout, read.instances)
+    wanted = traffic_plan.plan_trial(rollout, present, newest, read.instances)
     if wanted is None:
         return None
     audience = None if wanted.audience is None else audience_to_wire(wanted.audience)

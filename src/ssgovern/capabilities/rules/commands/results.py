@@ -37,7 +37,7 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.cli.services.drain import missing, print_warnings, warn_of_dead_nodes
-from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
+from ssgovern.sdk.client.admin.subscribers import Delivery, Subscriber
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument

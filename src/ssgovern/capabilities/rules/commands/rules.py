@@ -37,7 +37,7 @@ from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.explaining import Explanation, explain, request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry, explain_forwarding
 from ssgovern.capabilities.rules.importers.conversion import convert
-from ssgovern.capabilities.rules.java.checking import java_notes, java_summary, left_out
+from ssgovern.capabilities.rules.java.coverage import java_notes, java_summary, left_out
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.connection import connected

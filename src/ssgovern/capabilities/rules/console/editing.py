@@ -22,7 +22,7 @@ from ssgovern.capabilities.configuration.console.proposals import replacement_wa
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.rules.checking.yaml_edits import flow, rewritten, without_rule
-from ssgovern.capabilities.rules.console import canaries, defaults, form_view, forms, placing
+from ssgovern.capabilities.rules.console import canaries, defaults, form_view, forms, rule_placement
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.routes import rules_url
@@ -348,7 +348,9 @@ async def _document_of_entry(
         for document in await store.beside([opened])
         if document.document and document.name.kind == "entry" and queries.may_edit(document.name)
     }
-    return placing.document_for(opened, forms.filled((HOSTS,), {}, texts).get("hosts"), present)
+    return rule_placement.document_for(
+        opened, forms.filled((HOSTS,), {}, texts).get("hosts"), present
+    )
 
 
 async def _wanted(
@@ -395,7 +397,7 @@ async def _wanted(
         rules[index] = rule
     else:
         rule = defaults.of_new_rule(name.kind, rule)
-        rules.insert(index := placing.index_for(data, rule), rule)
+        rules.insert(index := rule_placement.index_for(data, rule), rule)
     return {**head, "rules": rules}, index
 
 

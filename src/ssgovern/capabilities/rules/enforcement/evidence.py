@@ -9,7 +9,7 @@ from ssgovern.capabilities.rules.enforcement.status import ProcessStatus
 from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.model.instance import is_of_dubbo
-from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
+from ssgovern.sdk.client.admin.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.sdk.rules.language.model import Rule, RuleSet
 
 

@@ -10,7 +10,7 @@ from ssgovern.errors import (
     PermissionDeniedError,
 )
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Subscriber
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME, Subscriber
 from ssgovern.sdk.rules.enforcers.reports import unobeyed
 from ssgovern.sdk.rules.enforcers.sdk import features_of
 from ssgovern.sdk.rules.language.items import (

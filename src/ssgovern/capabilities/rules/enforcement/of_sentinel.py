@@ -16,7 +16,7 @@ from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, ho
 from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessStatus
 from ssgovern.capabilities.rules.java import gateway, sentinel
 from ssgovern.model import Instance
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
 from ssgovern.sdk.rules.language.model import LimitRule, Rule
 

@@ -14,7 +14,7 @@ from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
 from ssgovern.capabilities.rules.enforcement.status import ProcessStatus
 from ssgovern.model import Instance
 from ssgovern.model.instance import is_of_dubbo
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.admin.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers import reports
 from ssgovern.sdk.rules.enforcers.starter import BASIC_STARTER, BLOCKS, DUBBO_LANES, FULL
 from ssgovern.sdk.rules.language import roles

@@ -15,14 +15,14 @@ from functools import partial
 from typing import Any, cast
 
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, interfaces_in
-from ssgovern.capabilities.rules.enforcement.judging import (
+from ssgovern.capabilities.rules.enforcement.of_rollouts import overridden_routes
+from ssgovern.capabilities.rules.enforcement.status import ProcessStatus, RuleStatus
+from ssgovern.capabilities.rules.enforcement.verdicts import (
     process_statuses,
     proxies_calling,
     sentinel_items,
     without_ejection,
 )
-from ssgovern.capabilities.rules.enforcement.of_rollouts import overridden_routes
-from ssgovern.capabilities.rules.enforcement.status import ProcessStatus, RuleStatus
 from ssgovern.capabilities.rules.explaining import Explanation
 from ssgovern.capabilities.rules.java import dubbo, sentinel
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
@@ -41,8 +41,8 @@ from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
 from ssgovern.model.instance import is_of_dubbo
 from ssgovern.runtime.concurrency import for_each
 from ssgovern.sdk.calls.records.counts import OLD_MARKS
-from ssgovern.sdk.client.operating.namesakes import has_namesake, other_registrations
-from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
+from ssgovern.sdk.client.admin.namesakes import has_namesake, other_registrations
+from ssgovern.sdk.client.admin.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.matching import is_literal

@@ -1,6 +1,6 @@
 """Exposes rules to Sentinel and Dubbo as configuration items.
 
-Only `serving.py` and `sources.py` do I/O.
+Only `derived_items.py` and `sources.py` do I/O.
 
 Invariant: if a library cannot apply a rule exactly, the whole rule is left out.
 """

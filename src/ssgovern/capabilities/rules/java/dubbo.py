@@ -13,7 +13,8 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.rules.java.expressing import (
+from ssgovern.capabilities.rules.java.providers import VERSION, Provider, Selected, select
+from ssgovern.capabilities.rules.java.translatability import (
     Expression,
     are_disjoint,
     express,
@@ -22,7 +23,6 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
-from ssgovern.capabilities.rules.java.providers import VERSION, Provider, Selected, select
 from ssgovern.sdk.rules.language.matching import RANGE, is_literal, split_negated
 from ssgovern.sdk.rules.language.model import (
     CallRule,

@@ -13,7 +13,8 @@ from dataclasses import replace
 from typing import NamedTuple
 from urllib.parse import quote
 
-from ssgovern.capabilities.rules.java.expressing import (
+from ssgovern.capabilities.rules.java.sentinel import MARK
+from ssgovern.capabilities.rules.java.translatability import (
     Expression,
     depends_only_on_caller,
     express,
@@ -21,7 +22,6 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
-from ssgovern.capabilities.rules.java.sentinel import MARK
 from ssgovern.sdk.rules.language.matching import (
     compile_match,
     is_literal,

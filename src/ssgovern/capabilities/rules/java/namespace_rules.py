@@ -17,7 +17,7 @@ from ssgovern.capabilities.rules.java.items import RuleBook
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
-from ssgovern.sdk.client.operating.namesakes import GroupPresence, is_one_service
+from ssgovern.sdk.client.admin.namesakes import GroupPresence, is_one_service
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.model import RuleDocument
 

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, Literal, NamedTuple
 
-from ssgovern.capabilities.rules.java.expressing import (
+from ssgovern.capabilities.rules.java.translatability import (
     Expression,
     depends_only_on_caller,
     express,

@@ -15,7 +15,7 @@ from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.items import RuleBook
 from ssgovern.model import Instance, ServiceKey
-from ssgovern.sdk.client.following.watch import Target
+from ssgovern.sdk.client.subscriptions.watch import Target
 from ssgovern.sdk.configuration.documents import version_from_wire, versions_in
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName

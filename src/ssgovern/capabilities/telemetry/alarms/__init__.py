@@ -1,9 +1,9 @@
 """Alarms: one collector evaluates the rules of kind `alarm`, sends messages and sets switches.
 
 `ledger.py` defines what is stored. The modules `machine`, `readings`, `delivery.outbox` and
-`delivery.messages` are pure, and `collector/alarms/evaluator.py` drives them. `serving.py` is the
-part that runs in nodes. The controller also sends the cluster's own findings: start at
-`findings/announcing.py`.
+`delivery.messages` are pure, and `collector/alarms/evaluator.py` drives them. `operations.py` is
+the part that runs in nodes. The controller also sends the cluster's own findings: start at
+`findings/notifier.py`.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import bodies, guards
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence
-from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.operations import AlarmOperations
 from ssgovern.errors import ErrorCode
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext

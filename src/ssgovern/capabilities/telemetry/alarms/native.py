@@ -12,7 +12,7 @@ from pydantic import BaseModel, ValidationError
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.alarms import ALARM_MARK, LEDGER, SWITCH_MARK, bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import Notice
-from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.operations import AlarmOperations
 from ssgovern.capabilities.telemetry.service import as_final
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
@@ -119,14 +119,14 @@ async def _notices(_operations: AlarmOperations, call: _Call) -> bodies.NoticeLi
     wanted, found = _parsed(bodies.NoticesRequest, call), list[Notice]()
     if wanted.kinds:
         # Imported late, so that a node without receivers does not load the rule language.
-        from ssgovern.capabilities.telemetry.alarms.gathering import notices
+        from ssgovern.capabilities.telemetry.alarms.message_context import notices
 
         found = await notices(call.service, call.cluster_client, wanted)
     return bodies.NoticeList(notices=found, console_url=call.service.console_url)
 
 
 async def _changes(_operations: AlarmOperations, call: _Call) -> bodies.ChangeList:
-    from ssgovern.capabilities.telemetry.alarms.gathering import changes_before
+    from ssgovern.capabilities.telemetry.alarms.message_context import changes_before
 
     return await changes_before(
         call.service, call.cluster_client, _parsed(bodies.AlarmChangesRequest, call)

@@ -38,7 +38,7 @@ from ssgovern.capabilities.telemetry.queries import OutcomesQuery, TelemetryQuer
 from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.model.copies import home_site
 from ssgovern.model.instance import DUBBO_PREFIXES
-from ssgovern.sdk.client.operating.observed import Event, EventFilter, EventKind
+from ssgovern.sdk.client.admin.observed import Event, EventFilter, EventKind
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.console.rendering import service_url
 

@@ -31,7 +31,7 @@ from ssgovern.components import with_component
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.model.names import SYSTEM_NAMESPACE
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes, split_errors
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.capability import request_to

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Literal
 
 from ssgovern.model import Instance, ServiceKey
-from ssgovern.sdk.client.operating.observed import Event, EventKind
+from ssgovern.sdk.client.admin.observed import Event, EventKind
 
 KINDS = (
     *(EventKind.REGISTERED, EventKind.REPLACED),

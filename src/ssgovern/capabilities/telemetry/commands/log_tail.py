@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncGenerator
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.streaming import Document, RunQuery, SlicedSearch, gaps_of
+from ssgovern.capabilities.telemetry.sliced_search import Document, RunQuery, SlicedSearch, gaps_of
 from ssgovern.errors import Retry, SsGovernError
 
 _EVERY_S = 1.0

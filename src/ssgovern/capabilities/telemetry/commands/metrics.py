@@ -7,7 +7,7 @@ from datetime import datetime
 import click
 
 from ssgovern.capabilities.telemetry.commands import queries
-from ssgovern.capabilities.telemetry.streaming import Document
+from ssgovern.capabilities.telemetry.sliced_search import Document
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, print_table, visible

@@ -13,7 +13,7 @@ import click
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.commands.log_tail import followed
 from ssgovern.capabilities.telemetry.history import history_ms, short_history
-from ssgovern.capabilities.telemetry.streaming import (
+from ssgovern.capabilities.telemetry.sliced_search import (
     SUMMARY,
     Document,
     SlicedSearch,

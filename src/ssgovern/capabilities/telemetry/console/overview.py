@@ -17,8 +17,8 @@ from markupsafe import Markup
 from starlette.responses import Response
 
 from ssgovern.capabilities.telemetry.alarms.bodies import ShownAlarm
+from ssgovern.capabilities.telemetry.alarms.operations import AlarmOperations
 from ssgovern.capabilities.telemetry.alarms.refusals import refused_ratios
-from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.answers import CallGraph
 from ssgovern.capabilities.telemetry.changes.bodies import SystemChange, SystemChanges
 from ssgovern.capabilities.telemetry.console.addresses import (

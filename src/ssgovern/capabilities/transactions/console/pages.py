@@ -8,8 +8,8 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from ssgovern import limits
+from ssgovern.capabilities.transactions.admin_client import TransactionOperator
 from ssgovern.capabilities.transactions.http import intervene
-from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.capabilities.transactions.reasons import TransactionReason
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey

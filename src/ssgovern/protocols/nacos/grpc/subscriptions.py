@@ -21,9 +21,9 @@ from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.protocols.nacos import limits, service_settings
+from ssgovern.protocols.nacos.config_listeners import changed_items, open_readable
 from ssgovern.protocols.nacos.grpc.payload import write_payload
 from ssgovern.protocols.nacos.grpc.session import NacosPush, NacosSession
-from ssgovern.protocols.nacos.listening import changed_items, open_readable
 from ssgovern.protocols.nacos.names import SpelledKey
 from ssgovern.protocols.nacos.naming import ServiceSelection, has_unhealthy
 from ssgovern.protocols.nacos.shared import NacosParts

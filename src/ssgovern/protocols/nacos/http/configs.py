@@ -12,9 +12,10 @@ from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
 from ssgovern.protocols.nacos import limits as nacos_limits
+from ssgovern.protocols.nacos.config_listeners import changed_items, open_readable
 from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.protocols.nacos.followers import ListeningClient, listening_client
-from ssgovern.protocols.nacos.http import browsing, transfer
+from ssgovern.protocols.nacos.http import item_search, transfer
 from ssgovern.protocols.nacos.http.call import NO_RESOURCE, NacosCall, coded, unsupported
 from ssgovern.protocols.nacos.items import (
     KEY_LABEL,
@@ -23,7 +24,6 @@ from ssgovern.protocols.nacos.items import (
     read_publication,
     type_shown,
 )
-from ssgovern.protocols.nacos.listening import changed_items, open_readable
 from ssgovern.protocols.nacos.names import NacosNames, SpelledKey
 from ssgovern.server.api.foreign.http import TEXT, Response, text_response
 from ssgovern.server.api.topics.copies import ItemCopy
@@ -44,11 +44,11 @@ async def read(call: NacosCall) -> Response:
     if call.version == 1 and (is_v2 or fields.flag("export", default=False)):
         return await transfer.export(call, is_v2=is_v2)
     if call.version == 1 and fields.has("search"):
-        return await browsing.search(call)
+        return await item_search.search(call)
     if call.version == 1 and fields.text("show") == "all":
-        return await browsing.details(call)
+        return await item_search.details(call)
     if call.version == 1 and fields.flag("beta", default=False):
-        return await browsing.beta(call)
+        return await item_search.beta(call)
     identity = call.parts.items.followers.identity_for(_client_of(call), call.item().key)
     try:
         version, content = await call.parts.items.used(call.caller, call.item().key, identity)
@@ -92,7 +92,7 @@ async def publish(call: NacosCall) -> Response:
     if kind := call.fields.text("type").lower():
         # Terraform must read back the type that it wrote. Unlike a client, it also sends `desc`.
         is_declared = kind in ("text", "html") and wanted.description is not None
-        declared = {browsing.DECLARED_TYPE_LABEL: kind if is_declared else ""}
+        declared = {item_search.DECLARED_TYPE_LABEL: kind if is_declared else ""}
         wanted = wanted._replace(labels={**wanted.labels, **declared})
     await call.parts.items.publish(call.caller, item, wanted)
     return call.json(value=True)

@@ -16,8 +16,8 @@ from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFo
 from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.protocols.nacos.fields import Fields
-from ssgovern.protocols.nacos.http.browsing import is_shown, matches
 from ssgovern.protocols.nacos.http.call import NacosCall
+from ssgovern.protocols.nacos.http.item_search import is_shown, matches
 from ssgovern.protocols.nacos.names import NAMESPACES_GROUP, PUBLIC
 from ssgovern.server.api.foreign.http import Response, json_bytes, parse_json
 from ssgovern.server.service.guards import Guard

@@ -23,7 +23,7 @@ from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey
 from ssgovern.protocols.nacos import limits
-from ssgovern.protocols.nacos.http import browsing
+from ssgovern.protocols.nacos.http import item_search
 from ssgovern.protocols.nacos.http.call import NacosCall, unsupported
 from ssgovern.protocols.nacos.items import (
     APP_LABEL,
@@ -58,7 +58,7 @@ async def export(call: NacosCall, *, is_v2: bool) -> Response:
     """Return the matching items as a zip file, in Nacos's older or newer layout."""
     if call.fields.has("ids"):
         raise unsupported("an export by ids", "name group and dataId")
-    listed = await browsing.listed(call)
+    listed = await item_search.listed(call)
     _check_total(sum(version.size_bytes for _, version in listed))
     file, entries, apps = io.BytesIO(), [], []
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from ssgovern.model import Instance
-from ssgovern.sdk.client.following.balancer import WeightedPool
+from ssgovern.sdk.client.subscriptions.balancer import WeightedPool
 from ssgovern.sdk.rules.language.matching import compile_key, labels_of, sticky_point
 from ssgovern.sdk.rules.language.model import BalancePolicy
 from ssgovern.sdk.rules.language.request import RequestFacts

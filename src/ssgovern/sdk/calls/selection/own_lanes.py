@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl
 from weakref import WeakSet
 
 from ssgovern.model import Instance
-from ssgovern.sdk.client.connecting.client_metadata import RUN_LABELS_VARIABLE
+from ssgovern.sdk.client.connections.client_metadata import RUN_LABELS_VARIABLE
 from ssgovern.sdk.rules.language.matching import compile_labels, labels_of
 from ssgovern.sdk.rules.language.model import LaneRule
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from ssgovern.sdk.calls.plans import Destination
 from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
 from ssgovern.sdk.calls.selection.balancing import Upstream, ZonedPool
-from ssgovern.sdk.client.following.balancer import lacks_only_health
+from ssgovern.sdk.client.subscriptions.balancer import lacks_only_health
 from ssgovern.sdk.rules.language.matching import compile_labels
 from ssgovern.sdk.rules.language.model import LaneRule
 from ssgovern.sdk.rules.language.paused import with_paused

@@ -25,14 +25,14 @@ from ssgovern.sdk.calls.limiters.limiting import Limiter
 from ssgovern.sdk.calls.limiters.shared_limits import SharedLimits
 from ssgovern.sdk.calls.outside import has_own
 from ssgovern.sdk.calls.selection.probing import probe_until_closed
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.calls.subscriptions.link import RegistryLink
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
 from ssgovern.sdk.calls.subscriptions.rule_synchronizer import RuleSynchronizer
 from ssgovern.sdk.calls.target import CallTarget
-from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
-from ssgovern.sdk.client.following.watch import ShardPattern, Watch
-from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.subscriptions.subscription import CACHE_GRACE_S
+from ssgovern.sdk.client.subscriptions.watch import ShardPattern, Watch
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.sdk.client.values import Change
 from ssgovern.sdk.rules.language import roles
 from ssgovern.sdk.rules.language.model import LimitRule, RuleDocument, RuleSet

@@ -17,8 +17,8 @@ from typing import Any
 
 from ssgovern.errors import ClosedError
 from ssgovern.sdk.blocking import registry as blocking
-from ssgovern.sdk.client.following.cache_directory import default_cache_dir
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.subscriptions.cache_directory import default_cache_dir
 from ssgovern.transport.signal import Signal
 
 _logger = logging.getLogger("ssgovern.calls")

@@ -20,9 +20,9 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance
 from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.runtime.backoff import Backoff
-from ssgovern.sdk.calls.subscriptions.following import RuleFeed
-from ssgovern.sdk.client.following.view import TopicView
-from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.calls.subscriptions.rule_feed import RuleFeed
+from ssgovern.sdk.client.subscriptions.view import TopicView
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.transport.signal import Signal
 
 _logger = logging.getLogger("ssgovern.calls")

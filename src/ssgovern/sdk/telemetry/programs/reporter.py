@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, Self
 
 from ssgovern.model import instance_id
-from ssgovern.sdk.client.registering.auto_registration import Place
+from ssgovern.sdk.client.registrations.auto_registration import Place
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder, SettingsFeed
 from ssgovern.sdk.telemetry.delivery import ReportSender

@@ -22,7 +22,7 @@ from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.errors import NotOwnerError, RevisionConflictError, SsGovernError
 from ssgovern.model import ServiceKey, check_instance_id, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
-from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.port_topics import ServiceCache
 from ssgovern.server.service.access import INTERNAL, Access

@@ -9,8 +9,8 @@ from __future__ import annotations
 from itertools import takewhile
 
 from ssgovern.model import SHARDS, Pattern, ServiceKey, ShardId, shard_of
-from ssgovern.sdk.client.following.watch import Target
-from ssgovern.sdk.client.operating.listing import list_services
+from ssgovern.sdk.client.admin.listing import list_services
+from ssgovern.sdk.client.subscriptions.watch import Target
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import decode, key_to_wire

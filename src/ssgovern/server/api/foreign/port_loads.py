@@ -20,7 +20,7 @@ from ssgovern.core.controller.state import NodeRow
 from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.core.registry.silence import CENSUS_EVERY_MS, ClientOrigin, Silence
 from ssgovern.model import NodeId
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes, split_errors
 from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.frames import MessageType

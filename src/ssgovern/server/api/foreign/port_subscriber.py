@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.admin.subscribers import NODE_CLIENT_NAME
 from ssgovern.server.api.foreign.port_topics import CachedTopic, ItemCache, ServiceCache
 from ssgovern.server.api.topics.cache import TopicCache
 from ssgovern.server.service.receiver import SubscriberIdentity

@@ -23,9 +23,9 @@ from ssgovern import limits
 from ssgovern.errors import UnavailableError
 from ssgovern.model import Pattern, ServiceKey, check_name, valid_key
 from ssgovern.model.restores import awaits_owners
-from ssgovern.sdk.client.following.documents import ReceivedDocument, read_instances
-from ssgovern.sdk.client.following.watch import Target
-from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.client.subscriptions.documents import ReceivedDocument, read_instances
+from ssgovern.sdk.client.subscriptions.watch import Target
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.sdk.client.values import Change
 from ssgovern.server.api.foreign.own_shards import own_topics
 from ssgovern.server.api.http.backend import Backend

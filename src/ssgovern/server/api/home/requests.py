@@ -21,8 +21,8 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Reach, ServiceKey, ShardId, shard_of
-from ssgovern.sdk.client.following.watch import ShardPattern
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes
+from ssgovern.sdk.client.subscriptions.watch import ShardPattern
 from ssgovern.server.api.home.subscriptions import RelayedSubscriptions, RelayTarget
 from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.api.topics.cache import CacheFullError

@@ -15,8 +15,8 @@ from ssgovern.core.registry.topics import TopicChange
 from ssgovern.errors import ShardMovedError, ShardUnavailableError, SsGovernError
 from ssgovern.model import ORIGIN, ServiceKey, ShardId, shard_of
 from ssgovern.model.topics import is_service
-from ssgovern.sdk.client.following.watch import ShardPattern, Watch
-from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.client.subscriptions.watch import ShardPattern, Watch
+from ssgovern.sdk.client.subscriptions.watches import Watches
 from ssgovern.sdk.client.values import Change
 from ssgovern.server.api.topics.cache import CacheEntry, CacheTable, TopicCache
 from ssgovern.server.api.topics.copies import TopicCopy

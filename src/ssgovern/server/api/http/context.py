@@ -11,7 +11,7 @@ from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.following.watch import Target
+from ssgovern.sdk.client.subscriptions.watch import Target
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.watches import WaitingRequests
 from ssgovern.server.api.remote_changes import RemoteChanges

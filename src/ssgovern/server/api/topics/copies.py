@@ -14,8 +14,8 @@ from google.protobuf.message import Message
 from ssgovern.core.registry.topics import TopicChange
 from ssgovern.model import Instance, LogPosition, ServiceKey
 from ssgovern.model.topics import is_service, topic_of
-from ssgovern.sdk.client.following.documents import ReceivedDocument, read_instances
-from ssgovern.sdk.client.following.view import DocumentView, Gap, TopicView
+from ssgovern.sdk.client.subscriptions.documents import ReceivedDocument, read_instances
+from ssgovern.sdk.client.subscriptions.view import DocumentView, Gap, TopicView
 from ssgovern.sdk.client.values import Change
 from ssgovern.server.service.relayed_topic import RelayedTopic
 from ssgovern.wire.pb import configuration_pb2, model_pb2

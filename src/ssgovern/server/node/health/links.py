@@ -12,7 +12,7 @@ from functools import partial
 from ssgovern import limits
 from ssgovern.errors import Cause, DeadlineExceededError, SsGovernError
 from ssgovern.model import NodeId
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes
 from ssgovern.server.node.membership.cluster import ClusterMembership
 from ssgovern.transport.channel import DialRefusedError
 from ssgovern.transport.links import LARGE_PING, PeerLinks

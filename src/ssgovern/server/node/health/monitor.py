@@ -14,8 +14,8 @@ from functools import partial
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId
-from ssgovern.sdk.client.operating.administration import status_from_wire
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.admin.administration import status_from_wire
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes, split_errors
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.health.backups import backup_age

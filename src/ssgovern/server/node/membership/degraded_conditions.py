@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable
 
 from ssgovern.model import NodeId
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.node.shards.log_driver import LogDriver
 from ssgovern.transport.links import PeerLinks

@@ -18,7 +18,7 @@ from ssgovern import limits
 from ssgovern.core.controller.safety import has_only_copy
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import NodeId
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.transport.links import LARGE_PING, PeerLinks
 from ssgovern.wire.codec import decode, encode

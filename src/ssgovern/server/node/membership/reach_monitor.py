@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from ssgovern.core.controller.safety import named
 from ssgovern.model import NodeId
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes, split_errors
 from ssgovern.server.node.candidate.candidate import Candidate
 from ssgovern.server.node.membership.hand_over import hand_over_controller
 from ssgovern.server.node.membership.member_driver import MemberDriver

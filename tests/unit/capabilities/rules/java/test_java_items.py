@@ -21,7 +21,7 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 )
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.configuration import limits
 
 CONFIGS = "/nacos/v1/cs/configs"

@@ -12,7 +12,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.capabilities.rules.java.checking import left_out
+from ssgovern.capabilities.rules.java.coverage import left_out
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
 from ssgovern.sdk.rules.language.matching import compile_labels, compile_match
 from ssgovern.sdk.rules.language.model import RuleDocument, RuleSet

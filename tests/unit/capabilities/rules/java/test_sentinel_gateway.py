@@ -13,7 +13,7 @@ from ssgovern.capabilities.rules.checking.source import split_documents
 from ssgovern.capabilities.rules.importers import sentinel
 from ssgovern.capabilities.rules.importers.conversion import Converted, convert
 from ssgovern.capabilities.rules.java import gateway
-from ssgovern.capabilities.rules.java.checking import java_notes, java_summary, left_out
+from ssgovern.capabilities.rules.java.coverage import java_notes, java_summary, left_out
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
 from ssgovern.sdk.rules.language.matching import compile_patterns
 from ssgovern.sdk.rules.language.model import RuleDocument, RuleSet

@@ -21,7 +21,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.limiters import shared_limits
 from ssgovern.sdk.calls.limiters.limiting import Ticket
 from ssgovern.sdk.calls.limiters.shared_limits import SharedLimiter, SharedLimits
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.rules import limits as rule_limits
 from ssgovern.sdk.rules.language.model import LimitRule, Rate
 from ssgovern.server.api.native import capabilities

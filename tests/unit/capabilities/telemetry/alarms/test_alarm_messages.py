@@ -27,7 +27,7 @@ from ssgovern.capabilities.telemetry.alarms.delivery.messages import MessageDraf
 from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.delivery.receiver_file import parse_receivers
 from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver
-from ssgovern.capabilities.telemetry.alarms.delivery.sending import AlarmSender
+from ssgovern.capabilities.telemetry.alarms.delivery.senders import AlarmSender
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmEvent,
     AlarmLedger,

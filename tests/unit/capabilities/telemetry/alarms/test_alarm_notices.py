@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from support.web import Site
 
-from ssgovern.capabilities.telemetry.alarms import bodies, gathering
+from ssgovern.capabilities.telemetry.alarms import bodies, message_context
 from ssgovern.capabilities.telemetry.alarms.ledger import Notice
-from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.operations import AlarmOperations
 from ssgovern.capabilities.telemetry.child import console_url
 from ssgovern.server.node.config.keys import with_all_sections
 
@@ -27,7 +27,7 @@ def test_a_posted_notice_is_listed_once_while_it_is_recent() -> None:
             notice = Notice(id=id_, time_ms=now_ms - age_ms, **fields)
             await AlarmOperations(node[0], node[1], None).notify(notice)
         wanted = bodies.NoticesRequest(kinds=["rollouts"], since_ms=now_ms)
-        return await gathering.notices(node[0], node[1], wanted)
+        return await message_context.notices(node[0], node[1], wanted)
 
     assert [notice.id for notice in asyncio.run(listed())] == ["a", "b"]
 

@@ -9,9 +9,9 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from support.health_reports import sound
 
-from ssgovern.capabilities.telemetry.alarms.findings import surveying
+from ssgovern.capabilities.telemetry.alarms.findings import periodic_checks
 from ssgovern.capabilities.telemetry.alarms.findings.open_findings import FindingWatch, ToldFindings
-from ssgovern.capabilities.telemetry.alarms.findings.surveying import for_people
+from ssgovern.capabilities.telemetry.alarms.findings.periodic_checks import for_people
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger, decode, encode
 from ssgovern.capabilities.telemetry.doctor import cannot_query, check_notices, check_running
 from ssgovern.cli.doctor.visit import DoctorVisit
@@ -178,8 +178,8 @@ def test_a_collector_behind_a_broken_link_may_be_running(
 def test_late_alarms_are_a_finding(is_late: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Regression: only the console and `doctor` said so, and no receiver was told."""
     ledger = AlarmLedger(evaluator="node-1", is_late=is_late)
-    monkeypatch.setattr(surveying, "read_record", AsyncMock(return_value=ledger))
-    survey = surveying.ClusterSurvey(AsyncMock())
+    monkeypatch.setattr(periodic_checks, "read_record", AsyncMock(return_value=ledger))
+    survey = periodic_checks.ClusterSurvey(AsyncMock())
     for other in ("_nodes", "_collectors", "_storage", "_gateways", "_rules", "_bridges"):
         monkeypatch.setattr(survey, other, AsyncMock(return_value=[]))
     problems = [finding.problem for finding in asyncio.run(survey.check())["alarms"]]

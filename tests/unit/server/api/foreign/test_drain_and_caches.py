@@ -13,7 +13,7 @@ from support.ports import free_port
 from ssgovern.cli.options import Target
 from ssgovern.cli.services.drain import drain
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.registering.stop_pause import GRACE_PERIOD
+from ssgovern.sdk.client.registrations.stop_pause import GRACE_PERIOD
 
 _LONG_S = 20.0, 33.0, 70.0
 """The pauses of these tests. Nothing else in a node sleeps for these times."""

@@ -14,7 +14,7 @@ from support.nacos_clients import nacos_port
 from support.waiting import until
 
 from ssgovern.protocols.nacos.grpc.moves import surplus
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.api.foreign.shared_listener import SharedListener
 from ssgovern.transport.listening import Listening, listen
 from ssgovern.wire.pb.peer_pb2 import PortLoad

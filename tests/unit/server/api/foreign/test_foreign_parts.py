@@ -22,7 +22,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.api.foreign.callers import Callers
 from ssgovern.server.api.foreign.http import Router, json_bytes, parse_json, parse_pairs
 from ssgovern.server.api.foreign.port_topics import ChangeClock, PortTopics

@@ -14,8 +14,8 @@ from support.ports import free_port
 import ssgovern
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.registrations.registrar import LeaseGrant, Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.endpoints.leases import token_of
 from ssgovern.wire.pb import model_pb2, native_pb2

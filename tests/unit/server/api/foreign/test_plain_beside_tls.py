@@ -13,7 +13,7 @@ from support.foreign import ADMIN, GUARDED, Served, with_protocols
 from support.nacos_clients import connected, with_nacos
 
 from ssgovern.capabilities.clients.listing import list_clients
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.transport.plain_or_tls import PlainOrTls
 from ssgovern.transport.tls import TlsListener
 

@@ -27,8 +27,8 @@ from ssgovern.errors import (
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import cancelled
-from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.registrations.registrar import Registrar
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.sdk.configuration.syntax import is_syntax_error

@@ -13,7 +13,7 @@ from support.nacos_clients import nacos_port
 
 from ssgovern.errors import ConfigError, UnauthenticatedError
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.server.node.access.ticket_keys import FILE, TicketKeys
 from ssgovern.server.service.access import Access, new_token

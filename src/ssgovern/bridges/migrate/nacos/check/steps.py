@@ -42,8 +42,8 @@ from ssgovern.model.copies import origin_of
 from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.protocols.nacos.old_tokens import is_forgeable
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sdk.client.registering.registration import checked
+from ssgovern.sdk.client.admin.access import AccessAdministration
+from ssgovern.sdk.client.registrations.registration import checked
 from ssgovern.server.api.cluster_client import ClusterClient
 
 _LOSSES = ("name", "name-clash", "size", "selector", "tenants")

@@ -29,7 +29,7 @@ from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.protocols.nacos.old_tokens import TokenKey, is_old_token
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.service.access_audit import grants_text
 from ssgovern.text import decode_text
 from ssgovern.wire.pb import access_pb2

@@ -1,1 +1,1 @@
-"""The cluster's own findings, which the controller sends; start at `announcing`."""
+"""The cluster's own findings, which the controller sends; start at `notifier`."""

@@ -11,7 +11,7 @@ from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
-from ssgovern.capabilities.telemetry.alarms.serving import SILENCING
+from ssgovern.capabilities.telemetry.alarms.operations import SILENCING
 from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.console.addresses import HOME
 from ssgovern.capabilities.telemetry.console.alarm_pages import one_alarm, receivers

@@ -9,7 +9,7 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.causes import exceptions_behind, involved_callees
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmFacts
-from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.operations import SILENCING, AlarmOperations
 from ssgovern.capabilities.telemetry.alarms.wording import own_metric_in, threshold_in
 from ssgovern.capabilities.telemetry.answers import CallPoint
 from ssgovern.capabilities.telemetry.changes import ranking
@@ -111,7 +111,7 @@ async def _show_causes(
 ) -> list[ChartMark]:
     """Show the commonest exception and the changes; return the charts' marks."""
     # Imported here, so that a node does not have to load the rule language at startup.
-    from ssgovern.capabilities.telemetry.alarms.gathering import is_suspect
+    from ssgovern.capabilities.telemetry.alarms.message_context import is_suspect
 
     since_ms = min(window.since_ms, fired_ms or window.since_ms) - limits.ALARMS_CHANGES_MS
     earlier = window._replace(since_ms=since_ms)

@@ -15,7 +15,7 @@ from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.http import ask
 from ssgovern.capabilities.telemetry.queries import RecordsQuery
-from ssgovern.capabilities.telemetry.streaming import SUMMARY, Document, SlicedSearch, joined
+from ssgovern.capabilities.telemetry.sliced_search import SUMMARY, Document, SlicedSearch, joined
 
 _QUICK_S = 0.15
 _FIRST_S, _LATER_S = 0.25, 1.0

@@ -23,7 +23,7 @@ from ssgovern.capabilities.telemetry.console.topology_page.picture import (
 from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.subscribed import Subscriptions, ask_clients
 from ssgovern.errors import SsGovernError
-from ssgovern.sdk.client.operating.all_nodes import split_errors
+from ssgovern.sdk.client.admin.all_nodes import split_errors
 from ssgovern.transport.worker_queue import WorkerQueue
 
 SECTIONS = ("findings", "choices", "picture", "caption", "services")

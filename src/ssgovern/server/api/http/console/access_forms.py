@@ -23,7 +23,7 @@ from ssgovern.core.controller.access import (
 )
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model.namespaces import may_be_mistaken
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.http.console.calls import typed_group
 from ssgovern.server.api.http.console.namespace_labels import namespace_label

@@ -15,8 +15,8 @@ from starlette.responses import Response
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, RevisionConflictError, SsGovernError
 from ssgovern.model import SHARDS, LogPosition
-from ssgovern.sdk.client.operating.subscribers import Delivery
-from ssgovern.sdk.client.registering.registrar import InstanceRef
+from ssgovern.sdk.client.admin.subscribers import Delivery
+from ssgovern.sdk.client.registrations.registrar import InstanceRef
 from ssgovern.sdk.configuration.hazards import LAST_INSTANCE, codes_in, refuse_unless_accepted
 from ssgovern.server.api.http.console.calls import ConsoleCall, key_of, number_of
 from ssgovern.server.api.http.console.metadata_form import change_between

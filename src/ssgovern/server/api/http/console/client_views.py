@@ -12,11 +12,11 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition
-from ssgovern.sdk.client.operating.access import TokenUses
-from ssgovern.sdk.client.operating.audit import AuditPage
-from ssgovern.sdk.client.operating.audit_wording import LINE, changes_in_words, shown_changes
-from ssgovern.sdk.client.operating.observed import SessionPage
-from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
+from ssgovern.sdk.client.admin.access import TokenUses
+from ssgovern.sdk.client.admin.audit import AuditPage
+from ssgovern.sdk.client.admin.audit_wording import LINE, changes_in_words, shown_changes
+from ssgovern.sdk.client.admin.observed import SessionPage
+from ssgovern.sdk.client.admin.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.server.api.http.console.audit_text import describe
 from ssgovern.server.api.http.console.event_views import EventSelection, shown_value
 from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, span

@@ -29,7 +29,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import SHARDS, Reach, ServiceKey
-from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.server.api.http import request as reading
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.console import (

@@ -16,8 +16,8 @@ from urllib.parse import urlencode
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.operating.audit import ANY_ENTRY, AuditFilter
-from ssgovern.sdk.client.operating.observed import (
+from ssgovern.sdk.client.admin.audit import ANY_ENTRY, AuditFilter
+from ssgovern.sdk.client.admin.observed import (
     ClusterFact,
     Event,
     EventFilter,

@@ -11,7 +11,7 @@ from functools import partial
 from starlette.responses import Response
 
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import Registrar
 from ssgovern.server.api.http.console.calls import ConsoleCall, key_of
 from ssgovern.server.api.http.console.rendering import Renderer
 from ssgovern.server.api.http.console.site import Site, html

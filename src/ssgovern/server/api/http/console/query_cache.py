@@ -18,11 +18,11 @@ from ssgovern import limits
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.runtime.tasks import cancelled
-from ssgovern.sdk.client.operating.access import TokenUses, merged_uses
-from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
-from ssgovern.sdk.client.operating.audit import ANY_ENTRY, AuditFilter, AuditPage
-from ssgovern.sdk.client.operating.observed import EventFilter, EventPage, SessionPage
-from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
+from ssgovern.sdk.client.admin.access import TokenUses, merged_uses
+from ssgovern.sdk.client.admin.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.admin.audit import ANY_ENTRY, AuditFilter, AuditPage
+from ssgovern.sdk.client.admin.observed import EventFilter, EventPage, SessionPage
+from ssgovern.sdk.client.admin.subscribers import ServiceSubscribers
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.codec import key_from_wire, reach_to_wire

@@ -11,12 +11,12 @@ from collections.abc import AsyncGenerator
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, SsGovernError
-from ssgovern.sdk.client.operating.audit import AuditFilter
-from ssgovern.sdk.client.operating.observed import Event, SessionStatus
+from ssgovern.sdk.client.admin.audit import AuditFilter
+from ssgovern.sdk.client.admin.observed import Event, SessionStatus
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.context import ApiContext
-from ssgovern.server.api.http.endpoints.watching import BEAT, check_reach
+from ssgovern.server.api.http.endpoints.service_watches import BEAT, check_reach
 from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.server.api.http.sse import event_bytes, failure
 from ssgovern.wire.pb import native_pb2

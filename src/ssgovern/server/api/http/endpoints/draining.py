@@ -12,16 +12,16 @@ from collections.abc import Callable
 
 from ssgovern import limits
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
-from ssgovern.sdk.client.registering.registrar import InstanceRef
-from ssgovern.sdk.client.registering.stop_pause import cache_time_s
+from ssgovern.sdk.client.admin.subscribers import Delivery, Subscriber
+from ssgovern.sdk.client.registrations.registrar import InstanceRef
+from ssgovern.sdk.client.registrations.stop_pause import cache_time_s
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints import writes
 from ssgovern.server.api.http.endpoints.reads import key_of
-from ssgovern.server.api.http.endpoints.watching import position_in
+from ssgovern.server.api.http.endpoints.service_watches import position_in
 from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.server.service.guards import Actor
 from ssgovern.server.service.node_guards import DRAIN

@@ -19,7 +19,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import Reach, ServiceKey, valid_key
-from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseGrant, Registrar
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.backend import Backend

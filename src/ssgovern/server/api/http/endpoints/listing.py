@@ -20,8 +20,8 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId, check_prefix
-from ssgovern.sdk.client.operating.all_nodes import ask_primaries, split_errors
-from ssgovern.sdk.client.operating.pages import merge_pages
+from ssgovern.sdk.client.admin.all_nodes import ask_primaries, split_errors
+from ssgovern.sdk.client.admin.pages import merge_pages
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer

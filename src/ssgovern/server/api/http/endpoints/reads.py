@@ -21,7 +21,7 @@ from ssgovern.errors import (
     ShardUnavailableError,
 )
 from ssgovern.model import LogPosition, ServiceKey, check_instance_id, shard_of, valid_key
-from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer

@@ -18,7 +18,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import check_instance_id, instance_id
 from ssgovern.model.health import CheckState
-from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer
