@@ -12,7 +12,7 @@ from typing import NamedTuple
 from ssgovern.model import Instance
 from ssgovern.sdk.configuration.hazards import Severity, severity_of
 from ssgovern.sdk.configuration.values import ChangeWarning
-from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language import entries, model
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.matching import compile_patterns
 
@@ -93,7 +93,7 @@ def compared_with(document: model.RuleDocument) -> list[tuple[str, str]]:
 def beside(
     document: model.RuleDocument,
     by_service: Mapping[str, Sequence[model.Rule]],
-    entries: Sequence[model.EntryRule],
+    entry_rules: Sequence[model.EntryRule],
 ) -> Iterator[Hazard]:
     """Yield the hazards that arise between a document and all rules, including its own."""
 
@@ -112,7 +112,7 @@ def beside(
                 problem = f"is sticky, but {split.id} moves clients between versions"
                 yield Hazard(rule, "unsticky-split", f"{problem}: give that a `sticky` key")
         elif _is_gateway_limit(rule):
-            yield from _of_public_paths(rule, service, entries)
+            yield from _of_public_paths(rule, service, entry_rules)
 
 
 def _notices_silence(rule: model.Rule) -> bool:
@@ -132,9 +132,9 @@ def _is_gateway_limit(rule: model.Rule) -> bool:
 
 
 def _of_public_paths(
-    limit: model.Rule, service: str, entries: Iterable[model.EntryRule]
+    limit: model.Rule, service: str, entry_rules: Iterable[model.EntryRule]
 ) -> Iterator[Hazard]:
-    branches = (branch for entry in entries for branch in entry.branches)
+    branches = (branch for entry in entry_rules for branch in entry.branches)
     for entry in (rule for rule in branches if rule.on and rule.forward == service):
         for path in filter(
             compile_patterns(entry.match.path or ("/*",), is_path=True), limit.match.path
