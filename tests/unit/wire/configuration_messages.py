@@ -162,6 +162,7 @@ PARTS: dict[str, Message] = {
         item=KEY, version=VERSION, if_version=299, secret=True, force=True
     ),
     "config-read-request": pb.ReadConfigRequest(item=KEY, version=300, before=301, secret=True),
+    "config-read-newest-request": pb.ReadConfigRequest(item=KEY, before=301, page_size=1),
     "config-rotate-key-request": pb.RotateConfigKeyRequest(page_token="7", shards=b"\x01"),
     "config-rotate-key-response": pb.RotateConfigKeyResponse(
         item=KEY, versions=3, next_page_token="7"
