@@ -218,8 +218,9 @@ def reading_text(alarm: AlarmFacts, language: Language = "en") -> str:
     metric, (side, _, bound) = word_text(alarm.metric, language), alarm.condition.partition(" ")
     value = value or Text("unknown", "未知").of(language)
     when = Text(alarm.condition, f"{word_text(side, 'zh')} {bound}").of(language)
-    subject = "the number of available instances" if alarm.metric == "instances" else metric
-    text = Text(f"{subject} is {value} (fires {when})", f"{metric} {value}（{when} 时触发）")
+    if alarm.metric == "instances":
+        metric = Text("the number of available instances", "可用实例数").of(language)
+    text = Text(f"{metric} is {value} (fires {when})", f"{metric} {value}（{when} 时触发）")
     more = Text("; scale out by {}", "；需扩容 {} 个实例").of(language).format(alarm.scale_out)
     return text.of(language) + (more if alarm.scale_out else "")
 
