@@ -60,12 +60,12 @@ final class DataSourceProxies implements MethodInterceptor {
       factory.addInterface(SameResource.class);
       factory.addAdvice(advice);
       try {
-        Object proxy = factory.getProxy(ClassUtils.getDefaultClassLoader());
+        Object proxy = factory.getProxy(loaderFor(bean.getClass()));
         advice.lacksPool = isHikari(bean.getClass()) && LibraryInternals.HIKARI_POOL.check();
         advice.maybeCopyPool(proxy);
         return proxy;
       } catch (AopConfigException e) {
-        obstacle = "its class cannot be extended";
+        obstacle = "its class cannot be extended: " + e.getMostSpecificCause();
       }
     }
     LogFactory.getLog(DataSourceProxies.class)
@@ -91,6 +91,12 @@ final class DataSourceProxies implements MethodInterceptor {
     maybeCopyPool(((ProxyMethodInvocation) call).getProxy());
     boolean fits = method.getReturnType() == Connection.class;
     return fits ? TimedConnection.of((Connection) result, calls) : result;
+  }
+
+  /** Only its own loader can extend a non-public class, and Tomcat's threads use another one. */
+  private static ClassLoader loaderFor(Class<?> type) {
+    ClassLoader own = type.getClassLoader();
+    return ClassUtils.isVisible(SameResource.class, own) ? own : ClassUtils.getDefaultClassLoader();
   }
 
   private void maybeCopyPool(Object proxy) {
