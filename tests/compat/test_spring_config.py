@@ -73,7 +73,7 @@ def client(spring: SpringSite, release: str, *settings: str, having: str = "") -
     """Start an application, with `starter` or `bootstrap` if `having` names them."""
     jars = sorted((BUILT / release / "lib").iterdir())
     jars = [jar for jar in jars if "starter-bootstrap" not in jar.name or "bootstrap" in having]
-    jars += (ROOT / "java/target").glob("*.jar") if "starter" in having else []
+    jars += (ROOT / "java/target").glob("ss-govern-*.jar") if "starter" in having else []
     path = ":".join(map(str, [BUILT / release / "classes", *jars]))
     quiet = "spring.cloud.inetutils.ignored-interfaces=.*"
     return started(spring.spring(["-cp", path, "probe.Settings"], quiet, *settings))
