@@ -21,7 +21,7 @@ _PROBES = Path(__file__).parents[1] / "spring_config"
 _ORDERS = EXAMPLES / "java/spring/example/Orders.java"
 _COMPILE = (
     "mvn -q -B {} dependency:copy-dependencies -DoutputDirectory=lib"
-    " && javac -proc:none -parameters -nowarn -cp 'lib/*' -d classes *.java"
+    " && javac -proc:none -parameters -nowarn --release 17 -cp 'lib/*' -d classes *.java"
 )
 _BUILDS = {
     "server": (_PROBES / "server", _COMPILE.format(RELEASES["boot4"])),
