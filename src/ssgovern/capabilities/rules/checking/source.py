@@ -113,7 +113,7 @@ def read_yaml(
         elif ":\xa0" in text:
             hint = ": replace the no-break space after a ':' by an ordinary one"
         problem = InputProblem.SYNTAX(problem + hint, type="YAML")
-        raise fault_at(_spot(mark, first_line), problem) from None
+        raise fault_at(_location(mark, first_line), problem) from None
     except yaml.reader.ReaderError as error:
         at = error.position
         spot = SourceLocation(
@@ -139,7 +139,7 @@ def split_documents(text: str) -> Iterator[tuple[int, str]]:
         line, carried = line + text_so_far.count("\n"), ""
 
 
-def _spot(mark: Any, first_line: int) -> SourceLocation:
+def _location(mark: Any, first_line: int) -> SourceLocation:
     return SourceLocation(mark.line + first_line, mark.column + 1, mark.index)
 
 
@@ -160,7 +160,7 @@ class _EventReader:
                 yield self._node(next(self._events), 1)
 
     def _node(self, event: Any, level: int) -> SourceNode:
-        start = _spot(event.start_mark, self._first_line)
+        start = _location(event.start_mark, self._first_line)
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self._anchors:
                 raise fault_at(start, f"*{event.anchor} refers to no anchor: {_QUOTE}")
@@ -168,7 +168,7 @@ class _EventReader:
         elif event.tag is not None:
             raise fault_at(start, f"YAML tags are not allowed: {_QUOTE}")
         else:
-            node = SourceNode(start, _spot(event.end_mark, self._first_line))
+            node = SourceNode(start, _location(event.end_mark, self._first_line))
             if isinstance(event, yaml.ScalarEvent):
                 node.scalar, node.is_plain = event.value, event.style is None
                 node.size += len(event.value)
@@ -191,7 +191,7 @@ class _EventReader:
             node.size, node.depth = node.size + child.size, max(node.depth, child.depth + 1)
             if node.size > self._size_max:
                 raise fault_at(node.start, "too long with each alias (*name) written out")
-        node.end = _spot(event.end_mark, self._first_line)
+        node.end = _location(event.end_mark, self._first_line)
         if isinstance(opening, yaml.SequenceStartEvent):
             node.entries = children
             return
