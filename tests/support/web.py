@@ -57,6 +57,7 @@ from ssgovern.wire.pb import configuration_pb2, native_pb2, transactions_pb2
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 from support.builders import ORDERS, instance
 from support.node_cores import Answer, Places, Rig, Wire
+from support.steady_time import InlineWorkerRuntime, WaitOnlyClockLoop
 
 CLUSTER = bytes(range(1, 17))
 M = TypeVar("M", bound=Message)
@@ -493,7 +494,7 @@ class Site:
         self.is_starting = False
         self.why_not = ""
         self.cluster_client = FarNodes(self.rig)
-        self.runtime = RealRuntime()
+        self.runtime = InlineWorkerRuntime()
         checks = CheckService(self.rig.registry)
         checks.resolve = _no_such_host
         checks.attach(TargetPolicy((), is_one_machine=True), self.runtime)
@@ -613,7 +614,7 @@ class Site:
                     method, target, headers=headers, json=json, content=content
                 )
 
-        return asyncio.run(asking())
+        return asyncio.run(asking(), loop_factory=WaitOnlyClockLoop)
 
 
 def in_loop[T](body: Callable[[], Awaitable[T]], seconds_max: float = 30.0) -> T:

@@ -135,8 +135,7 @@ def test_purging_over_http() -> None:
     site.publish(CLEAR, KEY)
     site.publish("safe", KEY)
     diff = "/config/prod/default/db?version=2&against=1"
-    # A page does not wait long for a diff, whose worker process must start first.
-    assert any(CLEAR in site.ask(diff, headers=admin).text for _ in range(30))
+    assert CLEAR in site.ask(diff, headers=admin).text
     assert site.ask(f"{ITEM}/purge", "POST", headers=bearer("config-publisher")).status_code == 403
     assert site.ask(f"{ITEM}/purge", "POST", headers=admin).json() == {"purged": 1, "oldest": 2}
     assert site.ask(f"{ITEM}?version=1", headers=admin).status_code == 404
