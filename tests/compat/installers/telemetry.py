@@ -28,8 +28,8 @@ _GO = " ".join(
     )
 )
 _SKYWALKING_JAVA = "org.apache.skywalking:apm-agent:9.0.0"
-# The wheel of version 1.3.0 lacks the module `skywalking.protocol`.
-_SKYWALKING_PYTHON = "apache-skywalking==1.2.0 flask==3.1.3 requests==2.34.2"
+# The agent does not install on Python 3.15.
+_SKYWALKING_PYTHON = "apache-skywalking==1.4.0 flask==3.1.3 requests==2.34.2"
 _XDS = "google.golang.org/grpc/xds@v1.83.2"
 _APACHE = (
     "org.apache.httpcomponents.client5:httpclient5:5.4.4",
@@ -99,8 +99,9 @@ _COMMANDS = {
         "npm install --prefix . --no-audit --no-fund --ignore-scripts skywalking-backend-js@0.9.0",
     ),
     "skywalking-python": (
-        "python3",
-        f"python3 -m venv . && bin/pip install -q {_SKYWALKING_PYTHON}",
+        "micromamba",
+        "micromamba create -q -y -p ./env --override-channels -c conda-forge python=3.14"
+        f" && env/bin/python -m venv . && bin/pip install -q {_SKYWALKING_PYTHON}",
     ),
 }
 """The tool that each installation needs, and its command."""
