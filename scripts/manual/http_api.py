@@ -22,8 +22,6 @@ _TOPICS = {
     "Cluster": "",
 }
 """An operation is on the first page whose expression its path contains."""
-_WITH_RESPONSES = ("Registry", "Configuration")
-"""Programs without an SDK read these. For other responses, the manual refers to a node's page."""
 _USUAL_STATUSES = {"200", "400", "401", "403", "408", "413", "415", "431", "503", "504", "507"}
 """The guide explains these once, so an operation names only its other statuses."""
 _BASE_FIELDS_MIN = 8
@@ -33,7 +31,7 @@ _Schema = Mapping[str, Any]
 
 
 def pages() -> dict[str, str]:
-    """Return a page for each topic, one for the bodies, and the list of operations."""
+    """Return a page for each topic, one for the request bodies, and the list of operations."""
     document: dict[str, Any] = openapi_document(OPERATIONS)
     topics: dict[str, list[Operation]] = {}
     for operation in OPERATIONS:
@@ -41,36 +39,27 @@ def pages() -> dict[str, str]:
             name for name, pattern in _TOPICS.items() if re.search(pattern, operation.path)
         )
         topics.setdefault(topic, []).append(operation)
-    found, listed, schemas = {}, "", document["components"]["schemas"]
+    found, listed, schemas = {}, [], document["components"]["schemas"]
     named: set[str] = set()
     for topic, operations in topics.items():
         page = f"http/{topic.lower()}.md"
         parts, parameters = [], []
         for operation in operations:
             described = document["paths"][operation.path][operation.method.lower()]
-            messages = {"Body": described.get("requestBody")}
-            if topic in _WITH_RESPONSES:
-                messages["Response"] = described["responses"]["200"]
-            if "/following/" in operation.path:
-                messages.clear()
-            _add_named(messages, schemas, named)
-            parts.append(_description(operation, described, messages))
+            body = None if "/following/" in operation.path else described.get("requestBody")
+            _add_named(body, schemas, named)
+            parts.append(_description(operation, described, body))
             parameters.append(_parameters(described))
         repeated = RepeatedRows(parameters, ("Parameter", "Type", "Meaning"), "Common parameters")
         sections = (e + repeated.table_of(rows) for e, rows in zip(parts, parameters, strict=True))
         found[f"reference/{page}"] = f"# {topic}\n\n{''.join(sections)}{repeated.section()}"
-        rows = ((f"[{e.id}]({page}#{e.id.lower()})", _purpose(e)) for e in operations)
-        listed += f"## {topic}\n\n{table(('Operation', 'Purpose'), rows)}"
+        links = (f"[{operation.id}]({page}#{operation.id.lower()})" for operation in operations)
+        listed.append((f"[{topic}]({page})", ", ".join(links)))
     bodies = "".join(_bodies({name: schema for name, schema in schemas.items() if name in named}))
     return found | {
-        "reference/http/bodies.md": f"# Bodies\n\n{bodies}",
-        "reference/http.md": listed,
+        "reference/http/bodies.md": f"# Request bodies\n\n{bodies}",
+        "reference/http.md": table(("Topic", "Operations"), listed),
     }
-
-
-def _purpose(operation: Operation) -> str:
-    """Return the first sentence of the summary, whose rest is on the operation's page."""
-    return plain(re.split("[.;] ", operation.summary)[0])
 
 
 def _add_named(part: object, schemas: Mapping[str, _Schema], named: set[str]) -> None:
@@ -81,14 +70,13 @@ def _add_named(part: object, schemas: Mapping[str, _Schema], named: set[str]) ->
             _add_named(schemas[name], schemas, named)
 
 
-def _description(operation: Operation, described: _Schema, messages: _Schema) -> str:
+def _description(operation: Operation, described: _Schema, body: _Schema | None) -> str:
     rights = filter(None, (operation.action, operation.other_action))
     facts = [f"{plain(operation.summary)}.", f"Right: {' or '.join(f'`{e}`' for e in rights)}."]
     if operation.action_as_owner:
         facts.append(f"With the instance's lease: `{operation.action_as_owner}`.")
-    for label, message in messages.items():
-        if message:
-            facts.append(f"{label}: {_type_of(message['content']['application/json']['schema'])}.")
+    if body:
+        facts.append(f"Body: {_type_of(body['content']['application/json']['schema'])}.")
     if statuses := sorted(described["responses"].keys() - _USUAL_STATUSES):
         facts.append(f"Special statuses: {', '.join(statuses)}.")
     return (
