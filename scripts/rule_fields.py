@@ -34,7 +34,10 @@ def pages() -> Iterator[tuple[Path, str]]:
             cells = (_cell(enforcer, path, language) for enforcer in ENFORCERS)
             rows.append([f"`{path}`", field.label.of(language), *cells])
         start = (_DOCS / name).read_text("utf-8").partition(_MARK)[0]
-        yield _DOCS / name, f"{start}{_MARK}\n\n" + "".join(f"| {' | '.join(e)} |\n" for e in rows)
+        yield (
+            _DOCS / name,
+            f"{start}{_MARK}\n\n" + "".join(f"| {' | '.join(row)} |\n" for row in rows),
+        )
 
 
 if __name__ == "__main__":

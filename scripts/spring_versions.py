@@ -26,7 +26,7 @@ def pages() -> Iterator[tuple[Path, str]]:
             rows.append([version["boot"], version["cloud"], tested.of(language)])
         path = _ROOT / "docs" / language[:2] / "reference/spring-starter.md"
         start = path.read_text("utf-8").partition(_MARK)[0]
-        yield path, f"{start}{_MARK}\n\n" + "".join(f"| {' | '.join(e)} |\n" for e in rows)
+        yield path, f"{start}{_MARK}\n\n" + "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
 if __name__ == "__main__":

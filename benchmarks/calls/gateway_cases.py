@@ -268,7 +268,9 @@ async def many_routes(bench: Bench) -> list[Result]:
         await store.publish(check_text(_RULES[1]))
         await _publish_entries(store, names, "/api", ("", ", auth: keys"))
         gateway = await site.launch_ours(f"/api/{names[-1]}/")
-        ends = {e: gateway._replace(path=f"/api/{e}/17") for e in (*names[:2], *names[-2:])}
+        ends = {
+            name: gateway._replace(path=f"/api/{name}/17") for name in (*names[:2], *names[-2:])
+        }
         await _load(ends[names[0]], bench.timing.warm_up_s)
         _, costs = await _in_turn(bench, ends)
     return [
@@ -292,7 +294,11 @@ async def _publish_entries(
 
 
 def _missing(*programs: str) -> NotMeasured | None:
-    absent = [e for e in programs if not (shutil.which(e) or shutil.which(e, path="/usr/sbin"))]
+    absent = [
+        program
+        for program in programs
+        if not (shutil.which(program) or shutil.which(program, path="/usr/sbin"))
+    ]
     return NotMeasured(f"{' and '.join(absent)} must be installed") if absent else None
 
 
@@ -310,7 +316,9 @@ async def _costs(bench: Bench, services: int) -> _Costs:
         registry = await (site := _Site(bench, stack)).start()
         *ports, spare = site.ports
         store, names = RuleStore(registry), [f"s{number}" for number in range(services)]
-        members = [ssgovern.Instance(id="", host=HOST, port=e, version=f"v{e}") for e in ports]
+        members = [
+            ssgovern.Instance(id="", host=HOST, port=port, version=f"v{port}") for port in ports
+        ]
         await registry.register_all([(name, member) for name in names for member in members])
         await _publish_entries(store, names)
         gateway = await site.launch_ours(f"/{names[-1]}/")

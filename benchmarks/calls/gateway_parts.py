@@ -68,7 +68,9 @@ class StaticGateway:
         return envoy_with(self.bootstrap), port
 
     def _drop_access_log(self) -> None:
-        self.http["access_log"] = [e for e in self.http["access_log"] if e["name"] != "access"]
+        self.http["access_log"] = [
+            log for log in self.http["access_log"] if log["name"] != "access"
+        ]
 
     def _drop_memory_bound(self) -> None:
         del self.bootstrap["overload_manager"]
@@ -94,7 +96,9 @@ class StaticGateway:
 
     def _drop_header_edits(self) -> None:
         early = self.http[_EARLY][0]["typed_config"]
-        early["mutations"] = [e for e in early["mutations"] if HOST_HEADER in json.dumps(e)]
+        early["mutations"] = [
+            mutation for mutation in early["mutations"] if HOST_HEADER in json.dumps(mutation)
+        ]
         for resource in (self.table, self.callee):
             for name in [name for name in resource if "_headers_to_" in name]:
                 del resource[name]

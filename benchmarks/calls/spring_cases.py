@@ -91,7 +91,10 @@ async def starter(bench: Bench) -> list[Result]:
             await program.wait()
     # The first rounds warm the JVM up.
     warm = {name: cost[2:] for name, cost in costs.items()}
-    figures = {n: Figure(statistics.median(e), "s", min(e), max(e)) for n, e in warm.items()}
+    figures = {
+        n: Figure(statistics.median(times_s), "s", min(times_s), max(times_s))
+        for n, times_s in warm.items()
+    }
     return [
         Result(
             _CHOOSING,

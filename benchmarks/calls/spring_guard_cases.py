@@ -143,7 +143,9 @@ async def application(bench: Bench) -> list[Result]:
         return [Result("Spring starter: an application", {OURS: missing})]
     paths, http, nacos = await _build(bench, OURS, _NACOS, _SENTINEL), free_port(), free_port()
     settings = {OURS: _of_starter(http)}
-    settings |= {e: _of_alibaba(nacos, has_sentinel=e == _SENTINEL) for e in (_NACOS, _SENTINEL)}
+    settings |= {
+        peer: _of_alibaba(nacos, has_sentinel=peer == _SENTINEL) for peer in (_NACOS, _SENTINEL)
+    }
     flags = ["--http-port", str(http), "--nacos-port", str(nacos), "--telemetry-start", "never"]
     async with (
         node(replace(bench, server_cores=bench.load_cores), flags) as server,
@@ -243,7 +245,7 @@ async def shared_limit(bench: Bench) -> list[Result]:
         for number in range(4)
     ]
     is_met = all(abs(rate - _SHARED_PER_S) <= _SHARED_PER_S / 10 for rate in rates)
-    note = f"in each {_WINDOW_S} s from the kill on: {', '.join(f'{e:.0f}' for e in rates)}"
+    note = f"in each {_WINDOW_S} s from the kill on: {', '.join(f'{rate:.0f}' for rate in rates)}"
     note += f"; offered: {sum(time_s >= killed_s for time_s in offered) / (4 * _WINDOW_S):.0f}/s"
     return [Result(what, {OURS: _median(rates, "/s")}, "within a tenth", is_met, [note])]
 

@@ -130,7 +130,8 @@ async def nacos_http(fleet: Fleet, program: CompanyProgram) -> None:
     query = f"accessToken={fleet.tickets[program.number]}&namespaceId={service.namespace}"
     own = f"{query}&serviceName={service.name}&ip={program.host}&port=8080"
     first = [
-        http_request("GET", f"{path}/list?{query}&serviceName={e.name}") for e in program.callees
+        http_request("GET", f"{path}/list?{query}&serviceName={callee.name}")
+        for callee in program.callees
     ]
     first.append(http_request("POST", f"{path}?{own}"))
     beat = http_request("PUT", f"{path}/beat?{own}")

@@ -134,7 +134,8 @@ class MonitoredCompany:
             (folder / "all.yaml").write_text(_FOR_ALL)
         await self.nodes.apply_rules(self.company)
         self._clients = {
-            e: await stack.enter_async_context(self.nodes.connect(e)) for e in NAMESPACES
+            namespace: await stack.enter_async_context(self.nodes.connect(namespace))
+            for namespace in NAMESPACES
         }
         await self.deploy(self.agents.programs, "v2")
 
@@ -184,13 +185,16 @@ class MonitoredCompany:
         """Return the served calls that the collector has committed since its start."""
         answers = [await self._query(f"metrics?namespace={namespace}") for namespace in NAMESPACES]
         return sum(
-            e["buckets"][-1] for answer in answers for e in answer["calls"] if e["side"] == "callee"
+            call["buckets"][-1]
+            for answer in answers
+            for call in answer["calls"]
+            if call["side"] == "callee"
         )
 
     async def _on_hook(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).lower()
         body = await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0]))
-        for event in (e for e in json.loads(body)["events"] if e["change"] == "firing"):
+        for event in (event for event in json.loads(body)["events"] if event["change"] == "firing"):
             due_s = (event["time_ms"] + ALARMS_LAG_MS) / 1000
             self.late_s.setdefault((event["service"], event["name"]), time.time() - due_s)
         writer.write(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n")
@@ -215,7 +219,9 @@ class MonitoredCompany:
     def plant_faults(self, rng: random.Random) -> set[tuple[str, str]]:
         """Make ten services faulty, among them the two quietest and the two last by name."""
         # The alarm of a service that was faulty before may still be firing.
-        services = [e for e in self.company.services if e.number not in self.agents.faults]
+        services = [
+            service for service in self.company.services if service.number not in self.agents.faults
+        ]
         callers = Counter(callee for program in self.agents.programs for callee in program.callees)
         largest = [service for service in services if service.namespace == NAMESPACES[0]]
         chosen = sorted(largest, key=lambda service: callers[service])[:2]
@@ -296,7 +302,9 @@ async def _with_faults(run: MonitoredCompany, asked: argparse.Namespace, *, is_g
         await asyncio.sleep(METRICS_PERIOD_S - PERIOD_S)
         costs = await _cost(what, load, (1 if is_grpc else 2) * asked.seconds, run.collector)
         if not is_grpc:
-            run.results += [Result(f"HTTP: {e}", {OURS: figure}) for e, figure in costs.items()]
+            run.results += [
+                Result(f"HTTP: {query}", {OURS: figure}) for query, figure in costs.items()
+            ]
         while not planted <= run.late_s.keys() and time.time() < until_s:
             await asyncio.sleep(1)
         if not is_grpc:
@@ -378,7 +386,10 @@ async def _beside_peer(run: MonitoredCompany, program: Path, seconds: float) -> 
         await asyncio.sleep(1)
         async with run.sending([port], signals=["logs"], prefix="/insert/opentelemetry") as load:
             theirs = await _cost("Only logs, VictoriaLogs", load, seconds, *peer.processes())
-    run.results += [Result(f"logs: {e}", {OURS: ours[e], "VictoriaLogs": theirs[e]}) for e in ours]
+    run.results += [
+        Result(f"logs: {measure}", {OURS: ours[measure], "VictoriaLogs": theirs[measure]})
+        for measure in ours
+    ]
 
 
 async def _measure(asked: argparse.Namespace, directory: Path, cores: list[int]) -> int:

@@ -32,7 +32,12 @@ _USER_CACHE_S = 16.0
 
 def _nacos(place: Place, jar: Path, port: int, settings: Mapping[str, object]) -> ServerProcess:
     opened = ("java.lang", "java.lang.reflect", "java.util")
-    argv = ["java", "-Xms2g", "-Xmx2g", *(f"--add-opens=java.base/{e}=ALL-UNNAMED" for e in opened)]
+    argv = [
+        "java",
+        "-Xms2g",
+        "-Xmx2g",
+        *(f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in opened),
+    ]
     argv += [f"-D{prefix}.home={place.directory}" for prefix in ("nacos", "user")]
     argv += [f"-Dnacos.server.ip={HOST}", f"-Dnacos.remote.grpc.listen.ip={HOST}"]
     argv += ["-Ddb.pool.config.connectionTimeout=60000"]
@@ -107,7 +112,7 @@ async def nacos_cluster(place: Place, jar: Path, company: Company) -> AsyncItera
         # Nacos also binds the port after its gRPC port.
         ports = [port_pair() for _ in range(6)][::2]
         settings = cluster_settings(ports, database.ports["mysql"])
-        servers = [_nacos(place.member(n), jar, e, settings) for n, e in enumerate(ports, 1)]
+        servers = [_nacos(place.member(n), jar, port, settings) for n, port in enumerate(ports, 1)]
         async with serving(Installation(place.directory, servers, databases=[database])) as running:
             for server in servers:
                 await server.until_logged(_STARTED)

@@ -248,7 +248,7 @@ async def our_nodes(
 ) -> AsyncIterator[Installation]:
     """Run nodes with access control. A cluster always has TLS."""
     names = ("listen", "http", "eureka", "consul", "zookeeper", "spring-config")
-    ports = [{"nacos": port_pair(), **{e: free_port() for e in names}} for _ in range(count)]
+    ports = [{"nacos": port_pair(), **{name: free_port() for name in names}} for _ in range(count)]
     if processes > 1:
         flags = [*flags, f"--processes={processes}"]
         for port in ports:
@@ -265,7 +265,10 @@ async def our_nodes(
         servers = []
         for number, own in enumerate(ports, 1):
             argv = [*COMMAND, "server", "--data-dir=data", f"--node-id={number}", *shared, *flags]
-            argv += [f"--node-name=node-{number}", *(f"--{e}-port={n}" for e, n in own.items())]
+            argv += [
+                f"--node-name=node-{number}",
+                *(f"--{protocol}-port={n}" for protocol, n in own.items()),
+            ]
             if number > _CANDIDATES:
                 argv.append(f"--cluster-join={','.join(seeds)}")
             elif count > 1:

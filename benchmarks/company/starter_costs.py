@@ -241,7 +241,7 @@ async def _join(setting: _Setting) -> list[Result]:
         await company.arrive(_PER_S)
         await company.run.join()
     large, small = (
-        company.run.figures[f"join of a {e} service: CPU time"] for e in ("large", "small")
+        company.run.figures[f"join of a {size} service: CPU time"] for size in ("large", "small")
     )
     return [compared("join: CPU time", large, "a service of five", small, 2)]
 

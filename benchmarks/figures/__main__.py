@@ -136,7 +136,7 @@ def main() -> None:
     asked = parser.parse_args()
     if not asked.stored:
         steps, jar = asked.steps or [*PLAN["steps"]], asked.nacos_jar or Path()
-        needing = [name for name in steps if any("{jar}" in e for e in PLAN["steps"][name])]
+        needing = [name for name in steps if any("{jar}" in step for step in PLAN["steps"][name])]
         if needing and not jar.is_file():
             parser.error(f"--nacos-jar must name a file, for the steps {', '.join(needing)}")
         run = _measure(jar.resolve(), steps)

@@ -125,7 +125,9 @@ def page_table(groups: list[Group], run: StoredRun, language: Language) -> Itera
     yield _ORIGIN[language].format(**run, peers=", ".join(run["versions"]))
     for other in run.get("others", ()):
         yield ""
-        yield _OTHER[language].format(**other, names=", ".join(f"`{e}`" for e in other["steps"]))
+        yield _OTHER[language].format(
+            **other, names=", ".join(f"`{step}`" for step in other["steps"])
+        )
     planned = dict.fromkeys(row["step"] for group in groups for row in group["row"])
     if names := ", ".join(f"`{step_name}`" for step_name in planned if step_name not in measured):
         yield ""

@@ -49,7 +49,9 @@ class Relay:
         with contextlib.closing(writer), contextlib.suppress(*gone):
             while True:
                 first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
-                headers = httpx.Headers([(k, v) for k, v in (e.split(": ", 1) for e in lines)])
+                headers = httpx.Headers(
+                    [(k, v) for k, v in (line.split(": ", 1) for line in lines)]
+                )
                 path = first.split()[1]
                 body = await reader.readexactly(int(headers["content-length"]))
                 if path in (*_OTLP, REPORT_PATH):

@@ -150,7 +150,7 @@ async def _measure(bench: Bench, servers: dict[str, _Server]) -> list[Result]:
         rounds[name].append(await _play(bench, servers[name]))
     results = []
     for row in rounds[OURS][0]:
-        found = {name: figure_of([e[row] for e in runs], "/s") for name, runs in rounds.items()}
+        found = {name: figure_of([run[row] for run in runs], "/s") for name, runs in rounds.items()}
         ours, peer = found[OURS], found.get(_PEER)
         results.append(
             Result(

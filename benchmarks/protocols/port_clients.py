@@ -60,7 +60,9 @@ async def _exchange(port: int, number: int, stack: AsyncExitStack) -> Exchange:
 
 async def _nacos(port: int, number: int, stack: AsyncExitStack) -> _Client:
     """Two connections, which check the node's health every 5 s; follows 10 services and 5 items."""
-    config, naming = [await NacosConnection.open((HOST, port), e) for e in (b"config", b"naming")]
+    config, naming = [
+        await NacosConnection.open((HOST, port), module) for module in (b"config", b"naming")
+    ]
     stack.callback(config.close)
     stack.callback(naming.close)
     await naming.register(b"orders-%d" % (number % _SERVICES), b"127.1.%d.%d" % divmod(number, 256))
@@ -151,7 +153,10 @@ async def _costs(bench: Bench, name: str) -> list[Result]:
         for first in range(0, count, 50):
             await asyncio.gather(*(client.follow() for client in clients[first : first + 50]))
         async with asyncio.TaskGroup() as tasks:
-            beats = [tasks.create_task(_keep_beating(e, n / count)) for n, e in enumerate(clients)]
+            beats = [
+                tasks.create_task(_keep_beating(client, n / count))
+                for n, client in enumerate(clients)
+            ]
             await asyncio.sleep(_EMPTY_S)
             cpu = await _cpu_share(node.pid, _IDLE_S) - empty_cpu
             grown = resident_bytes(node.pid) - empty_bytes

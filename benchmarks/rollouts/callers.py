@@ -52,7 +52,10 @@ class CallerTraffic:
         if self._trouble != "noisy":
             return []
         starts_s = [rng.uniform(-600, 6_600) for _ in range(24)]
-        bursts = [_Spell(e, e + rng.uniform(10, 60), rng.uniform(0.1, 0.5)) for e in starts_s]
+        bursts = [
+            _Spell(start_s, start_s + rng.uniform(10, 60), rng.uniform(0.1, 0.5))
+            for start_s in starts_s
+        ]
         return [_Spell(-math.inf, math.inf, rng.uniform(0.01, 0.04)), *bursts]
 
     def draw(self, start_s: int, broken: float) -> dict[str, dict[str, Calls]]:

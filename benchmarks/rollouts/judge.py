@@ -178,7 +178,10 @@ class Traffic:
     def of_callers(self, start_s: int) -> callers.CallerInterval:
         """Draw the calls that the callers receive in ten seconds."""
         moments_s = (start_s + n + 0.5 for n in range(10))
-        shares = [next(e[1] for e in reversed(self._shares) if e[0] <= at_s) for at_s in moments_s]
+        shares = [
+            next(share[1] for share in reversed(self._shares) if share[0] <= at_s)
+            for at_s in moments_s
+        ]
         broken = self._setting.breaks * sum(shares) / 10
         self.harmed += 10 * self._rate * broken
         return callers.CallerInterval(1000 * start_s, self.callers.draw(start_s - _START_S, broken))
@@ -237,11 +240,16 @@ class Traffic:
                 some.append(Calls(scans, 0, {1.0: scans}, {"4xx": scans}))
         new, old = (
             self._with_errors(
-                _sum([e for both in drawn.values() for e in both[n]]), start_s, timer_s
+                _sum([call_counts for both in drawn.values() for call_counts in both[n]]),
+                start_s,
+                timer_s,
             )
             for n, timer_s in enumerate(timers_s)
         )
-        routes = {name: RouteCalls(name, _sum(e[0]), _sum(e[1])) for name, e in drawn.items()}
+        routes = {
+            name: RouteCalls(name, _sum(samples[0]), _sum(samples[1]))
+            for name, samples in drawn.items()
+        }
         is_counted = self._setting.routes and self._setting.sign not in ("silent", "ejected")
         return Interval(1000 * start_s, self._spoilt(new), old, routes if is_counted else {})
 
@@ -306,7 +314,9 @@ class Traffic:
             slower = self._binomial(calls - slowest, 0.08)
             counts = calls - slower - slowest, slower, slowest
             took_ms = route.took_ms * (1.2 if is_busy else 1)
-            took = {took_ms * e: n for e, n in zip((1, 2.5, 10), counts, strict=True) if n}
+            took = {
+                took_ms * factor: n for factor, n in zip((1, 2.5, 10), counts, strict=True) if n
+            }
             self.harmed += calls * (bool(sign) + is_new * (setting.failing + setting.slow))
             self.harmed += failed * bool(setting.spoils)
             name = "unknown" if sign == "gone" else f"GET /{rank}"
@@ -429,7 +439,10 @@ def fixed(traffic: Traffic) -> Ending:
         while passes < 2:
             minute = [traffic.interval(index).new for index in range(now_s, now_s + 60, 10)]
             now_s += 60
-            calls, failed = sum(e.total for e in minute), sum(e.failed for e in minute)
+            calls, failed = (
+                sum(call_counts.total for call_counts in minute),
+                sum(call_counts.failed for call_counts in minute),
+            )
             is_miss = not calls or failed > 0.01 * calls
             passes, misses = passes + (not is_miss), misses + is_miss
             if misses == 5:
@@ -452,9 +465,14 @@ def cell(
         withdrawals_s = sorted(traffic.first_withdrawal_s + _APPLIED_S for traffic in traffics)
         found[judge.__name__] = {
             "rolled_back": sum(ending.is_rolled_back for ending in endings) / runs,
-            "stopped_early": sum(e.is_rolled_back and e.all_traffic_s == math.inf for e in endings)
+            "stopped_early": sum(
+                ending.is_rolled_back and ending.all_traffic_s == math.inf for ending in endings
+            )
             / runs,
-            "before_full": sum(e.started_s + e.first_withdrawal_s < e.heap.full_s for e in traffics)
+            "before_full": sum(
+                traffic.started_s + traffic.first_withdrawal_s < traffic.heap.full_s
+                for traffic in traffics
+            )
             / runs,
             "widest": statistics.median(traffic.widest for traffic in traffics),
             "told": sum(ending.has_told for ending in endings) / runs,
@@ -471,7 +489,9 @@ def cell(
 def _text(name: str, found: dict[str, float]) -> str:
     share = f"{100 * found['rolled_back']:.1f} %"
     if name in GOOD:
-        others = ", ".join(f"{100 * found[e]:.1f} %" for e in ("withdrawn", "told", "stalled"))
+        others = ", ".join(
+            f"{100 * found[outcome]:.1f} %" for outcome in ("withdrawn", "told", "stalled")
+        )
         return f"{share}, {others}, {found['all_traffic_s'] / 60:.0f} min"
     share += f", {100 * found['before_full' if BAD[name].heap else 'stopped_early']:.1f} %"
     return f"{share}, {found['median_s']:.0f}/{found['p95_s']:.0f} s, {found['harmed']:.0f}"

@@ -50,7 +50,11 @@ class _Site(NamedTuple):
     async def served(self) -> int:
         """Return the calls that the service `shop` has received, by the collector's count."""
         answer = await exchange(self.http_port, "GET /api/v1/telemetry/services HTTP/1.1")
-        return sum(e["calls"] for e in json.loads(answer)["services"] if e["service"] == "shop")
+        return sum(
+            service["calls"]
+            for service in json.loads(answer)["services"]
+            if service["service"] == "shop"
+        )
 
 
 async def _site(bench: Bench, stack: contextlib.AsyncExitStack, name: str, *flags: str) -> _Site:
@@ -179,7 +183,9 @@ async def _with_jvms(bench: Bench, sites: Mapping[str, _Site], starter: Relay) -
             start(_WITH_AGENT, own, ["-cp", path, f"-javaagent:{jar}", endpoint]),
             start(_WITH_STARTER, sites[_WITH_STARTER], ["-cp", path]),
         )
-        pids = dict(zip((_OFF, _WITH_AGENT, _WITH_STARTER), (e[0] for e in started), strict=True))
+        pids = dict(
+            zip((_OFF, _WITH_AGENT, _WITH_STARTER), (pair[0] for pair in started), strict=True)
+        )
         warming, count = (500, 2_000) if bench.quick else (15_000, 60 * RATE)
         bench.say("warming them up")
         await asyncio.gather(*(_requests(app_port, warming, 3 * RATE) for _, app_port in started))
@@ -234,7 +240,9 @@ async def busy_jvms(bench: Bench) -> list[Result]:
         await asyncio.sleep(seconds := run.seconds / 2)
         idle = {name: (used_s - before[name]) / seconds for name, used_s in _used_s(sites).items()}
         requests, rate = run.requests, run.requests / run.seconds
-        alone = {e: (run.collectors_s[e] - idle[e] * run.seconds) / requests for e in sites}
+        alone = {
+            site: (run.collectors_s[site] - idle[site] * run.seconds) / requests for site in sites
+        }
         in_fleet = {}
         for name, site in sites.items():
             bench.say(f"replaying {_FLEETS[name]} JVMs with {name}")

@@ -174,13 +174,20 @@ async def _roll_out(
     if found["state"] != "done" or service != "spring":
         await asyncio.to_thread(stop, process)
     events = found["events"]
-    strikes = [e for e in events if e["sign"] or e["state"] in ("withdrawn", "reverting")]
-    shifted_ms = next((e["time_ms"] for e in events if e["percent"]), found["started_ms"])
-    verdicts = (e["state"] for e in events if e["state"] in ("retiring", "reverting"))
+    strikes = [
+        event for event in events if event["sign"] or event["state"] in ("withdrawn", "reverting")
+    ]
+    shifted_ms = next(
+        (event["time_ms"] for event in events if event["percent"]), found["started_ms"]
+    )
+    verdicts = (event["state"] for event in events if event["state"] in ("retiring", "reverting"))
     return Ending(
         release,
         "not judged" if found["unjudged"] else next(verdicts, "undecided"),
-        [e["caller"]["route"] if e["caller"] else e["sign"] or e["cause"] for e in strikes],
+        [
+            strike["caller"]["route"] if strike["caller"] else strike["sign"] or strike["cause"]
+            for strike in strikes
+        ],
         (strikes[0]["time_ms"] - shifted_ms) / 1000 if strikes else 0,
         harmed,
     )
@@ -374,14 +381,16 @@ def _build_spring() -> None:
 
 async def _front(front: str, only: str, folder: Path, gc: str) -> list[Ending]:
     """Run the releases behind the SDK, behind the gateway, or as Spring behind the gateway."""
-    releases = [e for e in SPRING_RELEASES.get(front, RELEASES) if re.search(only, e.name)]
+    releases = [
+        release for release in SPRING_RELEASES.get(front, RELEASES) if re.search(only, release.name)
+    ]
     releases = [release for release in releases if (front, release.name) != ("sdk", "front-end")]
     services = (
         ["spring"] if front in ("spring", "traced") else [release.name for release in releases]
     )
     services += [
         "shared-item-reader",
-        *(f"{e}-caller" for e in services if e.startswith("caller-")),
+        *(f"{service}-caller" for service in services if service.startswith("caller-")),
     ]
     unlimited = aiohttp.ClientTimeout()
     async with aiohttp.ClientSession(
@@ -390,7 +399,10 @@ async def _front(front: str, only: str, folder: Path, gc: str) -> list[Ending]:
         place = Place(folder, http)
         try:
             await until(lambda: place.get("/api/v1/telemetry/status"))
-            entries = [f"{{match: {{path: /{e}/*}}, strip: /{e}, forward: {e}}}" for e in services]
+            entries = [
+                f"{{match: {{path: /{service}/*}}, strip: /{service}, forward: {service}}}"
+                for service in services
+            ]
             for rules in (
                 f"{{kind: entry, service: gateway, rules: [{', '.join(entries)}]}}",
                 f"{{kind: breaker, service: trips-breaker, rules: [{_BREAKER}]}}",
@@ -408,7 +420,10 @@ async def _front(front: str, only: str, folder: Path, gc: str) -> list[Ending]:
             url = f"http://127.0.0.1:{port}/"
             if front == "heap":
                 return await asyncio.gather(
-                    *(_deploy_jvm(place, e, Users(http, url + e.name, ""), gc) for e in releases)
+                    *(
+                        _deploy_jvm(place, release, Users(http, url + release.name, ""), gc)
+                        for release in releases
+                    )
                 )
             if front in _SAMPLERS:
                 users = Users(http, f"{url}spring", "")
@@ -422,7 +437,10 @@ def _side_by_side(
     place: Place, releases: Sequence[Release], http: aiohttp.ClientSession, url: str
 ) -> Awaitable[list[Ending]]:
     return asyncio.gather(
-        *(_python(place, e.name, e, Users(http, url + e.name, e.name)) for e in releases)
+        *(
+            _python(place, release.name, release, Users(http, url + release.name, release.name))
+            for release in releases
+        )
     )
 
 

@@ -51,7 +51,9 @@ def pages() -> dict[str, str]:
             parts.append(_description(operation, described, body))
             parameters.append(_parameters(described))
         repeated = RepeatedRows(parameters, ("Parameter", "Type", "Meaning"), "Common parameters")
-        sections = (e + repeated.table_of(rows) for e, rows in zip(parts, parameters, strict=True))
+        sections = (
+            part + repeated.table_of(rows) for part, rows in zip(parts, parameters, strict=True)
+        )
         found[f"reference/{page}"] = f"# {topic}\n\n{''.join(sections)}{repeated.section()}"
         links = (f"[{operation.id}]({page}#{operation.id.lower()})" for operation in operations)
         listed.append((f"[{topic}]({page})", ", ".join(links)))
@@ -72,7 +74,10 @@ def _add_named(part: object, schemas: Mapping[str, _Schema], named: set[str]) ->
 
 def _description(operation: Operation, described: _Schema, body: _Schema | None) -> str:
     rights = filter(None, (operation.action, operation.other_action))
-    facts = [f"{plain(operation.summary)}.", f"Right: {' or '.join(f'`{e}`' for e in rights)}."]
+    facts = [
+        f"{plain(operation.summary)}.",
+        f"Right: {' or '.join(f'`{right}`' for right in rights)}.",
+    ]
     if operation.action_as_owner:
         facts.append(f"With the instance's lease: `{operation.action_as_owner}`.")
     if body:
@@ -102,7 +107,11 @@ def _bodies(schemas: Mapping[str, _Schema]) -> Iterator[str]:
     for name, schema in schemas.items():
         yield f"## {name}\n\n{plain(schema.get('description', ''))}\n\n"
         rows = fields[name]
-        bases = [e for e in fields if len(fields[e]) >= _BASE_FIELDS_MIN and {*fields[e]} < {*rows}]
+        bases = [
+            field
+            for field in fields
+            if len(fields[field]) >= _BASE_FIELDS_MIN and {*fields[field]} < {*rows}
+        ]
         if bases:
             base = max(bases, key=lambda base_name: len(fields[base_name]))
             yield f"It has the fields of [{base}](#{base.lower()}), and these:\n\n"

@@ -94,7 +94,7 @@ class Tree:
             place = self._add(posixpath.normpath(posixpath.join(posixpath.dirname(contents), link)))
             below = self._pages_below(place)
             levels[-1].append({title: [{title: place}, *below] if below else place})
-        pages = (str(e.relative_to(ROOT)) for e in (ROOT / contents).parent.rglob("*.md"))
+        pages = (str(path.relative_to(ROOT)) for path in (ROOT / contents).parent.rglob("*.md"))
         if left_out := sorted(page for page in pages if _place_of(page) not in self._sources):
             raise SystemExit(f"{contents} does not list {', '.join(left_out)}")
         return levels[0]
@@ -130,7 +130,8 @@ class Tree:
         if path.is_dir():
             names = sorted(file.name for file in path.iterdir() if file.name[0] not in "._")
             lines = (
-                f"- [{e}]({path.name}/{e})" if e.endswith(".md") else f"- `{e}`" for e in names
+                f"- [{name}]({path.name}/{name})" if name.endswith(".md") else f"- `{name}`"
+                for name in names
             )
             return f"# {source}/\n\n" + "\n".join(lines)
         if path.suffix != ".md":

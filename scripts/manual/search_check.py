@@ -18,7 +18,9 @@ _RANK_MAX = 3
 def _queries(file: Path, language: Language) -> dict[str, list[str]]:
     """Return the right pages for each query. A query with Chinese characters is for that site."""
     lines = [line for line in file.read_text("utf-8").splitlines() if line and line[0] != "#"]
-    pages = {query.strip(): names.split() for query, names, *_ in (e.split("|") for e in lines)}
+    pages = {
+        query.strip(): names.split() for query, names, *_ in (line.split("|") for line in lines)
+    }
     return {
         query: names
         for query, names in pages.items()

@@ -17,7 +17,10 @@ Row = tuple[str, ...]
 def plain(text: str) -> str:
     """Return one line that shows the text as it is, except that backticks mark code."""
     parts = re.split("(`[^`]*`)", " ".join(text.split()))
-    parts[::2] = (_MARKUP.sub(lambda e: _ENTITIES.get(e[0], f"\\{e[0]}"), e) for e in parts[::2])
+    parts[::2] = (
+        _MARKUP.sub(lambda match: _ENTITIES.get(match[0], f"\\{match[0]}"), part)
+        for part in parts[::2]
+    )
     return "".join(parts)
 
 

@@ -80,7 +80,9 @@ def built_in() -> Mapping[str, AnyCapability]:
     """Return the capabilities of this package by name, in their order."""
     packages = ["ssgovern.gateway"]
     for folder in map(import_module, _FOLDERS):
-        packages += (e.name for e in pkgutil.iter_modules(folder.__path__, f"{folder.__name__}."))
+        packages += (
+            module.name for module in pkgutil.iter_modules(folder.__path__, f"{folder.__name__}.")
+        )
     found = {
         capability.name: capability
         for capability in (import_module(name).CAPABILITY for name in packages)

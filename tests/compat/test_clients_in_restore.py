@@ -35,7 +35,10 @@ def test_no_client_drops_a_running_instance_or_lists_a_dead_one(tmp_path: Path) 
         with ssgovern.blocking.connect(process.address, timeout=START_S_MAX) as registry:
             registry.configuration.publish("orders.properties", "greeting=hello")
         examples = [example for example in PRESENT if example.protocol in ("nacos", "eureka")]
-        programs = {e.section: terminals.start(e.folder, e.section) for e in examples}
+        programs = {
+            example.section: terminals.start(example.folder, example.section)
+            for example in examples
+        }
         own = {example.port for example in examples}
         views = {
             name: lambda p=program: ports_in(p.last("orders")) for name, program in programs.items()
@@ -71,7 +74,10 @@ def test_nacos_clients_recover_from_a_failed_subscription_and_registration(tmp_p
         with ssgovern.blocking.connect(process.address, timeout=START_S_MAX) as registry:
             registry.configuration.publish("orders.properties", "greeting=hello")
         examples = [example for example in PRESENT if example.protocol == "nacos"]
-        programs = {e.section: terminals.start(e.folder, e.section) for e in examples}
+        programs = {
+            example.section: terminals.start(example.folder, example.section)
+            for example in examples
+        }
         own = {example.port for example in examples}
         views = {
             name: lambda p=program: ports_in(p.last("orders")) for name, program in programs.items()

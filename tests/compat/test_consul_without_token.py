@@ -21,5 +21,8 @@ def test_consul_answers_lists_with_success_and_without_entries(tmp_path: Path) -
         http.put("agent/service/register", json={"Name": "web"}, headers=token).raise_for_status()
         http.put("kv/a/b", content="x", headers=token).raise_for_status()
         answers = {path: http.get(path) for path in TOKENLESS_READS}
-    found = {path: (e.status_code, e.text.strip().split(":")[0]) for path, e in answers.items()}
+    found = {
+        path: (response.status_code, response.text.strip().split(":")[0])
+        for path, response in answers.items()
+    }
     assert found == TOKENLESS_READS

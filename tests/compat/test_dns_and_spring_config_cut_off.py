@@ -94,7 +94,11 @@ class Site:
             f"spring.cloud.config.password={_ADMIN.text}\nssgovern.register=false\n"
             "spring.cloud.inetutils.ignored-interfaces=.*\n"
         )
-        jars = [e for e in (BUILT / release / "lib").iterdir() if "starter-bootstrap" not in e.name]
+        jars = [
+            file
+            for file in (BUILT / release / "lib").iterdir()
+            if "starter-bootstrap" not in file.name
+        ]
         jars += (ROOT / "java/target").glob("ss-govern-*.jar") if has_starter else []
         path = ":".join(map(str, [BUILT / release / "classes", *sorted(jars)]))
         java = "java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"

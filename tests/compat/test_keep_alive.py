@@ -121,7 +121,9 @@ def test_no_post_is_lost_at_a_servers_keep_alive_limit(name: str, measured: list
         port = stack.enter_context(serving(name, site.path))
         registry = stack.enter_context(ssgovern.blocking.connect(site.node.address))
         services = ("usual", "patient")
-        entries = ", ".join(f"{{match: {{path: /{e}}}, forward: {e}}}" for e in services)
+        entries = ", ".join(
+            f"{{match: {{path: /{service}}}, forward: {service}}}" for service in services
+        )
         site.apply(
             f"{{kind: entry, service: gateway, rules: [{entries}]}}",
             "{kind: call, service: patient, rules: [{connections: {idle: 10m}}]}",
@@ -143,7 +145,9 @@ def test_no_post_is_lost_at_a_servers_keep_alive_limit(name: str, measured: list
             face = stack.enter_context(closing(FACES[library](registry)))
             callers[library] = partial(through_client, face)
         posts = {
-            (e, service): partial(callers[e], service) for e in callers for service in services
+            (caller, service): partial(callers[caller], service)
+            for caller in callers
+            for service in services
         }
         posts["inbound proxy", "usual"] = partial(through_envoy, inbound, "web")
 
@@ -174,11 +178,15 @@ def test_only_a_call_after_a_pause_pays_for_a_new_connection(measured: list[str]
         }
         registry = stack.enter_context(ssgovern.blocking.connect(site.node.address))
         # Each service has its own connections, so one pause gives many samples.
-        services = {"-".join(e): e[1:] for e in product("abcdef", ports, ("usual", "patient"))}
+        services = {
+            "-".join(parts): parts[1:] for parts in product("abcdef", ports, ("usual", "patient"))
+        }
         for name, (scheme, _) in services.items():
             secure = {"secure": str(scheme == "https")}
             registry.register(name, host="127.0.0.1", port=ports[scheme], metadata=secure)
-        entries = ", ".join(f"{{match: {{path: /{e}}}, forward: {e}}}" for e in services)
+        entries = ", ".join(
+            f"{{match: {{path: /{service}}}, forward: {service}}}" for service in services
+        )
         site.apply(
             f"{{kind: entry, service: gateway, rules: [{entries}]}}",
             *(
@@ -216,7 +224,8 @@ def test_only_a_call_after_a_pause_pays_for_a_new_connection(measured: list[str]
     for moment, scheme in product(("at once", "after a pause"), ports):
         # The tenth percentile leaves out most waits for a core.
         usual, patient = (
-            quantiles(times_ms[moment, scheme, e], n=10)[0] for e in ("usual", "patient")
+            quantiles(times_ms[moment, scheme, variant], n=10)[0]
+            for variant in ("usual", "patient")
         )
         measured.append(
             f"{scheme}, {moment}: {usual:.2f} ms, {usual / patient:.2f} x that with idle: 60s"

@@ -183,7 +183,9 @@ def test_the_guard_follows_the_nodes(plane: ControlPlane, tmp_path: Path) -> Non
             "NODE_NAME": name,
             "LISTEN_PORT": ports[number],
             "HTTP_PORT": ports[number] + 1,
-            "CLUSTER_CANDIDATES": ",".join(f"{n}@127.0.0.1:{e}" for n, e in enumerate(ports, 1)),
+            "CLUSTER_CANDIDATES": ",".join(
+                f"{n}@127.0.0.1:{port}" for n, port in enumerate(ports, 1)
+            ),
             "TLS_CERT": papers.cert,
             "TLS_KEY": papers.key,
             "TLS_CA": papers.ca,
@@ -253,7 +255,7 @@ def test_the_guard_holds_a_controller_without_an_account_of_its_own(plane: Contr
     assert here.pods()["ss-govern-2"]["metadata"]["uid"] == pods["ss-govern-2"]["metadata"]["uid"]
 
     here.run("helm uninstall ss-govern")
-    wait_until(lambda: all("deletionTimestamp" in e["metadata"] for e in here.pods().values()))
+    wait_until(lambda: all("deletionTimestamp" in pod["metadata"] for pod in here.pods().values()))
 
 
 def test_gateways_and_collectors_spread_over_zones(plane: ControlPlane) -> None:

@@ -391,8 +391,8 @@ def test_istio(scene: SyncScene) -> None:
         entries = scene.here.plane.items(path).values()
         return [
             (endpoint["address"], endpoint["labels"])
-            for e in entries
-            for endpoint in e["spec"]["endpoints"]
+            for entry in entries
+            for endpoint in entry["spec"]["endpoints"]
         ]
 
     with scene.running():

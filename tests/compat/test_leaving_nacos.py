@@ -242,7 +242,9 @@ class Trial:
         def lost() -> list[tuple[str, str]]:
             items = list(self._acknowledged.items())
             return [
-                key for key, content in items if any(content_of(e, *key) != content for e in sides)
+                key
+                for key, content in items
+                if any(content_of(client, *key) != content for client in sides)
             ]
 
         wait_until(lambda: not lost(), lost, WAIT_S_MAX)

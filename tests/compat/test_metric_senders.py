@@ -139,9 +139,11 @@ def test_a_release_that_stops_counting_orders_is_rolled_back(place: Place) -> No
     until(lambda: "alarm" in causes(), status)
     assert "the alarm orders fired" in status()
     events = json.loads(place.run("alarms", "history", "--json"))["events"]
-    assert [(e["change"], e["subject"], e["value"]) for e in events] == [("firing", "v2", 0)]
+    assert [(event["change"], event["subject"], event["value"]) for event in events] == [
+        ("firing", "v2", 0)
+    ]
     by_version = place.watched.get("breakdown?service=shop&by=version")["groups"]
     # Calls that the customer made before v1 had registered have failed, and have no version.
-    assert {e["name"]: e["errors"] for e in by_version if e["name"]} == {"v1": 0, "v2": 0}
+    assert {row["name"]: row["errors"] for row in by_version if row["name"]} == {"v1": 0, "v2": 0}
     alarm = place.watched.url.replace("api/v1/", "") + "alarm?service=shop&name=orders&subject=v2"
     assert "<h2>orders.placed" in place.watched.http.get(alarm).text

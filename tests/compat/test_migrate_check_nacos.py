@@ -184,7 +184,9 @@ def test_real_clients_are_listed(nacos: RealNacos, tmp_path: Path) -> None:
 
     def are_listed() -> bool:
         clients = checked(as_admin(nacos))[1]["old_clients"]
-        listed.update((e["application"], e["version"], e["logs_in"]) for e in clients)
+        listed.update(
+            (client["application"], client["version"], client["logs_in"]) for client in clients
+        )
         return listed >= wanted
 
     with ExitStack() as stack:

@@ -55,7 +55,7 @@ def site() -> Iterator[Site]:
         (prices / "node_modules").symlink_to(TOOLS / "undici/node_modules")
         (prices / "fetch.mjs").write_text(_ANY_LANGUAGE["js"])
         (prices / "index.html").write_text("17")
-        site.env |= {f"OTEL_{e}_EXPORTER": "none" for e in ("METRICS", "LOGS")}
+        site.env |= {f"OTEL_{signal}_EXPORTER": "none" for signal in ("METRICS", "LOGS")}
         site.env["OTEL_NODE_RESOURCE_DETECTORS"] = "none"
         site.env["OTEL_EXPORTER_OTLP_ENDPOINT"] = f"http://127.0.0.1:{free_port()}"
         site.apply(_LANE, options="")
@@ -164,5 +164,9 @@ def test_node_calls_http_and_grpc_with_the_variables_of_the_pod(site: Site) -> N
     port = free_port()
     proxy = site.start("proxy", "--service", "orders", "--listen-port", port).says("can call")
     pod = yaml.safe_load(_ANY_LANGUAGE["yaml"].replace("15001", str(port)))
-    check_node(site, "--xds", *(f"{e['name']}={e['value']}" for e in pod["containers"][0]["env"]))
+    check_node(
+        site,
+        "--xds",
+        *(f"{variable['name']}={variable['value']}" for variable in pod["containers"][0]["env"]),
+    )
     proxy.end()

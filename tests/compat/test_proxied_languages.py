@@ -31,7 +31,9 @@ def needs(*tools: str) -> pytest.MarkDecorator:
 @pytest.fixture(scope="module")
 def site() -> Iterator[Site]:
     with running_site() as running:
-        running.env |= {f"OTEL_{e}_EXPORTER": "none" for e in ("TRACES", "METRICS", "LOGS")}
+        running.env |= {
+            f"OTEL_{signal}_EXPORTER": "none" for signal in ("TRACES", "METRICS", "LOGS")
+        }
         running.env["OTEL_JAVA_ENABLED_RESOURCE_PROVIDERS"] = "none"
         yield running
 

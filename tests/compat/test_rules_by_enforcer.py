@@ -74,7 +74,9 @@ class Run:
             if re.search(os.environ.get("PROBES", ""), path)
             and path not in OUT_OF_REACH[enforcer.title].split()
         }
-        self.pairs = {e: (Trial(f"with{n}"), Trial(f"plain{n}")) for n, e in enumerate(self.probes)}
+        self.pairs = {
+            probe: (Trial(f"with{n}"), Trial(f"plain{n}")) for n, probe in enumerate(self.probes)
+        }
         self.trials = {trial.service: trial for pair in self.pairs.values() for trial in pair}
         self.documents: dict[str, CheckedDocument] = {}
         self.seen: dict[str, list[bool]] = {}
@@ -84,7 +86,9 @@ class Run:
         for path, probe in self.probes.items():
             title = self.enforcer.title
             needs = [
-                e for (of, start), e in NEEDS.items() if of == title and path.startswith(start)
+                need
+                for (of, start), need in NEEDS.items()
+                if of == title and path.startswith(start)
             ]
             for trial, change in zip(self.pairs[path], (probe.change, ""), strict=True):
                 checked = document(probe, trial.service, *needs, probe.rule, change)
@@ -158,7 +162,7 @@ async def disagreements(enforcer: Enforcer, spring: SpringSite, nacos: int) -> l
         assert any(reply.status == 200 for reply in replies), replies[-1].text
         claimed = {path: await run.is_claimed(path) for path in run.probes}
         await asyncio.gather(
-            *(run.probe(e) for e in run.probes if e not in (*_ALONE, _WITHOUT_NODE))
+            *(run.probe(probe) for probe in run.probes if probe not in (*_ALONE, _WITHOUT_NODE))
         )
         for path in (name for name in _ALONE if name in run.probes):
             await run.probe(path)

@@ -137,14 +137,18 @@ def test_calls_count_by_route_and_version_and_a_404_is_no_failure(shop: Shop) ->
 
     def served() -> dict[str, tuple[int, int]]:
         return {
-            e["service"]: (e["calls"], e["errors"]) for e in shop.node.get("services")["services"]
+            service["service"]: (service["calls"], service["errors"])
+            for service in shop.node.get("services")["services"]
         }
 
     expected = {"web": (5, 1), "orders": (5, 1), "pay": (4, 1), "stock": (4, 0)}
     wait_until(lambda: served() == expected, served, 60)
 
     def names(by: str) -> list[str]:
-        found = (shop.node.get(f"breakdown?service={e}&by={by}") for e in ("web", "orders", "pay"))
+        found = (
+            shop.node.get(f"breakdown?service={service}&by={by}")
+            for service in ("web", "orders", "pay")
+        )
         return [group["name"] for answer in found for group in answer["groups"]]
 
     assert names("route") == ["GET /orders/{id}", "GET /orders/{id}", "GET /pay/{order}"]
@@ -169,7 +173,7 @@ def test_the_failed_trace_is_one_tree_with_its_exceptions_and_log_lines(shop: Sh
     assert all(span["failed"] for span in chain)
     assert paying["message"] == "card declined"
     assert "HTTPError" in chain[2]["events"][0]["attributes"]["exception.stacktrace"]
-    lines = {(e["service"], e["level"]): e["span_id"] for e in trace()["logs"]}
+    lines = {(log["service"], log["level"]): log["span_id"] for log in trace()["logs"]}
     assert lines == {("pay", "error"): paying["span_id"], ("orders", "error"): chain[2]["span_id"]}
     assert "hidden" not in str(trace())
 

@@ -22,7 +22,7 @@ pytestmark = [
     pytest.mark.timeout(900),
 ]
 
-_OPENED = [f"--add-opens=java.base/{e}=ALL-UNNAMED" for e in ("java.nio", "sun.nio.ch")]
+_OPENED = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("java.nio", "sun.nio.ch")]
 
 
 class Moved(NamedTuple):

@@ -89,7 +89,10 @@ def test_a_lane_and_a_rolling_restart(spring: SpringSite, caller: Program) -> No
 
     new = cart(spring, "v3").registered()
     with ExitStack() as stack:
-        paths = [(port, "/"), *((caller.port, f"/{e}/cart") for e in ("template", "web", "async"))]
+        paths = [
+            (port, "/"),
+            *((caller.port, f"/{client}/cart") for client in ("template", "web", "async")),
+        ]
         loads = [stack.enter_context(Traffic(*path)) for path in paths]
         # The last stop leaves only the lane's instance, which is the last resort.
         for stopped in (old, new):

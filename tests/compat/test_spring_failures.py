@@ -74,7 +74,9 @@ def test_only_faults_are_marked_and_counted(watched: Watched, release: str, main
 
     def errors() -> set[str]:
         found = watched.ask("traces", service=name, failed="true")["traces"]
-        spans = (e for trace in found for e in watched.ask(f"traces/{trace['trace_id']}")["spans"])
+        spans = (
+            span for trace in found for span in watched.ask(f"traces/{trace['trace_id']}")["spans"]
+        )
         return {span["attributes"]["error.type"] for span in spans}
 
     thrown = {"java.sql.SQLException", "java.lang.ClassCastException", "probe.Members$OutOfStock"}
@@ -169,7 +171,7 @@ def test_the_way_back_marks_nothing(watched: Watched) -> None:
 
 
 @pytest.mark.parametrize(
-    ("release", "main"), [*((e, "Edge") for e in RELEASES), ("boot3", "MvcEdge")]
+    ("release", "main"), [*((release, "Edge") for release in RELEASES), ("boot3", "MvcEdge")]
 )
 def test_a_gateway_obeys_the_mark_and_removes_it(watched: Watched, release: str, main: str) -> None:
     """Its breaker counts marked failures, unless the rule declines."""
@@ -192,7 +194,8 @@ def test_an_imported_limit_on_a_route_holds_and_blames_no_service(watched: Watch
     """Regression: it limited nothing, and a gateway's refusals were errors of a healthy service."""
     spring, site = watched.spring, watched.spring.site
     route = [
-        e.replace("id=limited", "id=shop-route") for e in route_to_stock("boot3", "Edge", "limited")
+        line.replace("id=limited", "id=shop-route")
+        for line in route_to_stock("boot3", "Edge", "limited")
     ]
     app, edge = members(watched, "limited"), spring.probe("boot3", "Edge", _OFTEN, *route)
     app.registered()
@@ -230,7 +233,9 @@ def test_breakers_alarms_and_rollouts_see_faults_and_only_faults(watched: Watche
     """The handler logs nothing, so the marks alone decide."""
     spring, site = watched.spring, watched.spring.site
     page = (ROOT / "docs/en/guides/monitoring/alarms.md").read_text()
-    alarms = next(e for e in re.findall(r"```yaml\n(.*?)```", page, re.DOTALL) if '"*"' in e)
+    alarms = next(
+        block for block in re.findall(r"```yaml\n(.*?)```", page, re.DOTALL) if '"*"' in block
+    )
     degrade = {"resource": "GET:http://flaky/{script}", "grade": 1, "count": 0.6, "timeWindow": 5}
     degrade |= {"minRequestAmount": 30, "statIntervalMs": 5000}
     (file := site.path / "degrade.json").write_text(json.dumps([degrade]))
@@ -250,7 +255,9 @@ def test_breakers_alarms_and_rollouts_see_faults_and_only_faults(watched: Watche
         return command.said(), program
 
     def alarms_of_flaky(kind: str) -> str:
-        return "\n".join(e for e in site.run(f"alarms {kind}").splitlines() if "flaky" in e)
+        return "\n".join(
+            line for line in site.run(f"alarms {kind}").splitlines() if "flaky" in line
+        )
 
     first, caller = start("v1"), spring.probe("boot3", "Clients", _OFTEN)
     first.registered()

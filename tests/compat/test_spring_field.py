@@ -212,7 +212,9 @@ def obeys_rules(field: Field, gateway: Program) -> None:
     assert ["InternalServerError" in call("500") for _ in range(3)] == [True, True, False]
     assert not field.flaky.received
     scrape = get(gateway.port, "/api/actuator/prometheus")[1].splitlines()
-    assert any(e.startswith("ssgovern_breaker_open") and e.endswith(" 1.0") for e in scrape)
+    assert any(
+        line.startswith("ssgovern_breaker_open") and line.endswith(" 1.0") for line in scrape
+    )
 
     field.rule("shop.limit", "match: {path: /jobs}, rate: 1/d")
     assert [get(gateway.port, "/api/jobs")[0] for _ in range(2)] == [200, 429]

@@ -68,7 +68,9 @@ class Stage:
     def statuses(self, service: str) -> str:
         """Return the statuses of a service's rules, with the cause of each shortfall."""
         found = json.loads(self.spring.site.run(f"rules followers {service} --json"))["statuses"]
-        words = (w for e in found for w in (e["status"], *(s["cause"] for s in e["shortfalls"])))
+        words = (
+            w for rule in found for w in (rule["status"], *(s["cause"] for s in rule["shortfalls"]))
+        )
         return " ".join(dict.fromkeys(words))
 
     def has_status(self, service: str, expected: str) -> None:
@@ -285,7 +287,9 @@ def test_java_and_python_share_a_limit(stage: Stage) -> None:
         for number in ports:
             passes(number, "")
         metrics = get(spring.http_port, "/metrics")[1].splitlines()
-        return next(e for e in metrics if e.startswith("ssgovern_quota_shares")).split()[-1]
+        return next(
+            metric for metric in metrics if metric.startswith("ssgovern_quota_shares")
+        ).split()[-1]
 
     stage.publish("clients.limit", "rate: 100/s, shared: true, alone: closed")
     wait_until(lambda: float(holders()) == 2, holders, 60)

@@ -151,7 +151,9 @@ def test_items_reach_the_beans_in_order(shop: Shop, release: str) -> None:
     imports = "ssgovern:common.yaml?group=team,ssgovern:cart.yaml,optional:ssgovern:cart.properties"
     identity = "ssgovern.zone=east", "ssgovern.metadata.lane=gray"
     program = shop.start(release, imports, *identity, *_SHOW_ALL).registered()
-    found = [property_of(program, f"cart.{e}") for e in ("local", "shared", "both", "profile")]
+    found = [
+        property_of(program, f"cart.{name}") for name in ("local", "shared", "both", "profile")
+    ]
     assert found == ["own file", "common", "cart", "prod"]
     assert beans(program)["title"] == "basket"
 

@@ -87,7 +87,10 @@ class Running(NamedTuple):
 def running() -> Iterator[Running]:
     with spring_site() as spring, scripted_service(spring) as flaky:
         spring.site.apply(_RULES, options="")
-        kafka, rabbitmq = (f"127.0.0.1:{e(spring).port}" for e in (start_kafka, start_rabbitmq))
+        kafka, rabbitmq = (
+            f"127.0.0.1:{start_broker(spring).port}"
+            for start_broker in (start_kafka, start_rabbitmq)
+        )
         path = f"{BUILT / 'python'}:{spring.site.env.get('PYTHONPATH', '')}".rstrip(":")
         relay = sys.executable, SOURCES / "relay.py", kafka, rabbitmq
         started(spring.start(0, *relay, PYTHONPATH=path), "relaying")
@@ -160,7 +163,10 @@ def test_the_status_counts_java_like_python(running: Running, shop: Shop) -> Non
 
 
 def _check_feign(shop: Shop, flaky: ScriptedService) -> None:
-    assert [shop.get(f"feign/fallback/{e}").text for e in ("201", "500")] == ["201", "fallback"]
+    assert [shop.get(f"feign/fallback/{status}").text for status in ("201", "500")] == [
+        "201",
+        "fallback",
+    ]
     flaky.received.clear()
     for script, rule in (("201", "flaky.limit#once"), ("500", "flaky.breaker#broken")):
         assert shop.get(f"feign/fallback/{script}").text == "fallback"

@@ -62,7 +62,7 @@ class Watched:
     def counts(self, by: str = "route", **query: object) -> dict[str, tuple[int, int]]:
         """Return the calls and the errors of each group."""
         groups = self.ask("breakdown", by=by, **query).get("groups", [])
-        return {e["name"]: (e["calls"], e["errors"]) for e in groups}
+        return {group["name"]: (group["calls"], group["errors"]) for group in groups}
 
     def call(self, program: Program, path: str, **headers: str) -> int:
         self.flaky.received.clear()

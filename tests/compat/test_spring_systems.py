@@ -62,7 +62,9 @@ def hop(spring: SpringSite, service: str, **env: str) -> Program:
     script, port = Path(__file__).parent / "spring/hop.py", free_port()
     started = spring.start(port, sys.executable, script, service, port, "", **env)
     wait_until(
-        lambda: port in [e["port"] for e in spring.instances(service)], started.said, START_S
+        lambda: port in [instance["port"] for instance in spring.instances(service)],
+        started.said,
+        START_S,
     )
     return started
 
@@ -131,7 +133,9 @@ def test_a_killed_instance_costs_few_calls(spring: SpringSite, release: str) -> 
     """Each client fails at most on its open connection and on a refused one, without retries."""
     caller = spring.probe(release, "Clients")
     edge = spring.probe(release, "Edge", *route_to_stock(release))
-    calls = [(caller.registered().port, f"/{e}/stock") for e in ("template", "web", "feign")]
+    calls = [
+        (caller.registered().port, f"/{client}/stock") for client in ("template", "web", "feign")
+    ]
     for port, path in [*calls, (edge.registered().port, "/")]:
         victim = hop(spring, "victim")
         # Without a lease it stays listed, so only the caller can leave it out.

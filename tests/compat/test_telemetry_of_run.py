@@ -89,7 +89,9 @@ def test_a_program_reports_as_its_instance(language: str, stack: ExitStack, tmp_
         return node.get("breakdown?namespace=prod&service=orders&by=instance")["groups"]
 
     wait_until(served, said, START_S_MAX)
-    assert [(e["name"], e["version"]) for e in served()] == [(f"127.0.0.1:{port}", "v2, beta")]
+    assert [(row["name"], row["version"]) for row in served()] == [
+        (f"127.0.0.1:{port}", "v2, beta")
+    ]
     runtimes = partial(node.get, "runtimes?namespace=prod")
     names = "process.memory.usage", "jvm.memory.used" if language == "java" else ""
     wait_until(lambda: all(name in str(runtimes()) for name in names), runtimes, START_S_MAX)

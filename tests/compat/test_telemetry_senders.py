@@ -102,7 +102,9 @@ def test_services_and_edges_appear(watched: Watched) -> None:
     """Each hop is one edge between services' names, with every call and the one error."""
     hops = list(pairwise(["", *CHAIN]))
     wait_until(lambda: watched.edges() == dict.fromkeys(hops, CALLS), watched.edges, 20)
-    wait_until(lambda: all(e["calls"] == CALLS for e in watched.get("services")["services"]))
+    wait_until(
+        lambda: all(service["calls"] == CALLS for service in watched.get("services")["services"])
+    )
     graph = watched.get("topology")
     assert [edge["errors"] for edge in graph["edges"]] == [1] * len(CHAIN)
     served = {

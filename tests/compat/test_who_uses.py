@@ -61,7 +61,7 @@ class Site:
 
     def changes(self, service: str) -> list[str]:
         found = self.ask("changes")["changes"]
-        return [e["kind"] for e in found if e["service"] == service][::-1]
+        return [use["kind"] for use in found if use["service"] == service][::-1]
 
 
 def _until(read: Callable[[], object], wanted: object) -> None:
@@ -105,7 +105,9 @@ def test_dubbo_shows_its_interfaces_and_their_consumers(site: Site) -> None:
         wait_until(lambda: row in site.page(path), lambda: site.page(path), seconds=START_S_MAX)  # noqa: B023
     assert "Echo$Ping echo2" in site.page("/search?q=echo$pi")
     listed = site.ask("subscribers", "providers:Echo___Ping:1.0:")["subscribers"]
-    assert ("web", "10.1.0.3") in {(e["client"].split()[0], e["address"]) for e in listed}
+    assert ("web", "10.1.0.3") in {
+        (subscriber["client"].split()[0], subscriber["address"]) for subscriber in listed
+    }
     assert not any("node" in client["client"] for client in listed)
 
     both.kill()
@@ -125,7 +127,7 @@ def test_a_spring_application_is_named_behind_a_balancer_and_returns(site: Site)
 
     def uses() -> list[tuple[str, ...]]:
         rows = site.ask("uses", "10.1.0.5")["uses"]
-        return [(e["application"], e["use"], e["name"]) for e in rows]
+        return [(row["application"], row["use"], row["name"]) for row in rows]
 
     wanted = ("registers", "orders"), ("subscribes", "orders"), ("listens", "orders.properties")
     _until(uses, [("orders", *use) for use in wanted])

@@ -240,7 +240,9 @@ def test_a_copy_counts_what_it_replaces_and_can_skip_it(node: Guarded, page: Pag
         counts = "New items: 1. Existing items that will be replaced: 2. Secrets among them: 1."
         expect(page.locator("#batch-counts")).to_have_text(counts)
         shown += page.content()
-        assert [e for e in ("newpw", "oldpw", "newblock", "oldblock") if e in shown] == []
+        assert [
+            secret for secret in ("newpw", "oldpw", "newblock", "oldblock") if secret in shown
+        ] == []
         page.get_by_label("Skip the existing items (2)").check()
         page.get_by_role("button", name="Publish all (1)").click()
         expect(page.locator("#toasts")).to_contain_text("1")

@@ -142,7 +142,11 @@ def test_a_plan_is_approved_once_and_aborted_without_approval(
         assert ("cart.call" in said, "rollout" in said) == (True, False)
         press(ann, "abort")
         shows(ann, "rolled back: aborted")
-        wait_until(lambda: [e.enabled for e in company.registry.get("orders")] == [True, False])
+        wait_until(
+            lambda: (
+                [instance.enabled for instance in company.registry.get("orders")] == [True, False]
+            )
+        )
         assert not company.registry.configuration.proposals()
         shows(ann, "no calls while another version is healthy")
         assert post("ann", "/commands", command="admit") == 403

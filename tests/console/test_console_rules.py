@@ -66,8 +66,16 @@ def caller(guarded: Guarded) -> Iterator[httpx.Client]:
     callees = [HttpCallee(version, 200) for version in ("v1", "v2")]
     guarded.registry.register_all(
         [
-            ("cart", Instance(id=f"cart-{e.name}", host="127.0.0.1", port=e.port, version=e.name))
-            for e in callees
+            (
+                "cart",
+                Instance(
+                    id=f"cart-{service.name}",
+                    host="127.0.0.1",
+                    port=service.port,
+                    version=service.name,
+                ),
+            )
+            for service in callees
         ]
     )
     address, token = guarded.node.address, guarded.token
@@ -96,7 +104,10 @@ def opened(browser: Browser, guarded: Guarded) -> Iterator[Opened]:
         context.set_default_timeout(90_000)
         page = context.new_page()
         page.on("pageerror", lambda error: complaints.append(str(error)))
-        page.on("console", lambda e: complaints.append(e.text) if "Policy" in e.text else None)
+        page.on(
+            "console",
+            lambda message: complaints.append(message.text) if "Policy" in message.text else None,
+        )
         page.goto(path)
         return page
 

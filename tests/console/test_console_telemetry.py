@@ -94,7 +94,10 @@ def page(browser: Browser, observed: Observed) -> Iterator[Page]:
         context.set_default_timeout(90_000)
         page = context.new_page()
         page.on("pageerror", lambda error: complaints.append(str(error)))
-        page.on("console", lambda e: complaints.append(e.text) if e.type == "error" else None)
+        page.on(
+            "console",
+            lambda message: complaints.append(message.text) if message.type == "error" else None,
+        )
         yield page
     assert complaints == []
 
@@ -287,7 +290,7 @@ def test_a_chart_is_dragged_and_a_spike_leads_to_traces(page: Page) -> None:
     """A drag shows that part of the range; a click on the errors opens that moment's failures."""
     page.goto("/telemetry/services/default/stock")
     plot = page.locator("#tm-plot-latency")
-    since, until = (int(plot.get_attribute(f"data-{e}") or "") for e in ("since", "until"))
+    since, until = (int(plot.get_attribute(f"data-{bound}") or "") for bound in ("since", "until"))
     box = plot.bounding_box()
     assert box is not None
     page.mouse.move(box["x"] + box["width"] / 2, box["y"] + 20)

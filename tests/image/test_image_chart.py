@@ -43,7 +43,7 @@ def test_applications_and_gateways_are_replaced(shop: Installation) -> None:
         shop.run("kubectl rollout restart deployment")
         shop.settle()
     assert len(set(shop.hosts_of("ss-govern-gateway"))) == 2
-    assert [e["spec"]["priority"] for e in shop.pods("ss-govern")] == [1000] * 3
+    assert [pod["spec"]["priority"] for pod in shop.pods("ss-govern")] == [1000] * 3
 
 
 def test_the_cluster_grows_shrinks_and_renews_its_certificate(shop: Installation) -> None:
@@ -111,7 +111,7 @@ def until_in_sync(shop: Installation, dead: str = "") -> None:
 
     def living(name: str) -> set[str]:
         pods = shop.pods(name, "app")
-        return {e["status"].get("podIP") for e in pods if e["spec"]["nodeName"] != dead}
+        return {pod["status"].get("podIP") for pod in pods if pod["spec"]["nodeName"] != dead}
 
     def offered() -> tuple[set[str], set[str]]:
         listed = shop.attempt("kubectl exec ss-govern-2 -- ss-govern get plain")[1]

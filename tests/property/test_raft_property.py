@@ -50,8 +50,8 @@ def logs_and_appends(
     first = leaders[shared - 1].term if shared else 0
     own = sorted(draw(st.lists(st.integers(first * 10 + 1, 45), max_size=6)))
     others = [RaftEntry(shared + at + 1, term, b"F") for at, term in enumerate(own) if term % 10]
-    others = [RaftEntry(shared + at + 1, e.term, b"F") for at, e in enumerate(others)]
-    scaled = [e._replace(term=e.term * 10) for e in leaders]
+    others = [RaftEntry(shared + at + 1, entry.term, b"F") for at, entry in enumerate(others)]
+    scaled = [entry._replace(term=entry.term * 10) for entry in leaders]
     pieces = draw(
         st.lists(
             st.tuples(st.integers(0, len(scaled)), st.integers(0, 5), st.integers(0, len(scaled))),

@@ -184,7 +184,9 @@ def faults_of(seed: int) -> list[str]:
     """Run the bank; return what is wrong with its books."""
     rng = random.Random(f"{seed}/faults")
     with ExitStack() as stack:
-        databases = {e: stack.enter_context(closing(sqlite3.connect(":memory:"))) for e in VAULTS}
+        databases = {
+            vault: stack.enter_context(closing(sqlite3.connect(":memory:"))) for vault in VAULTS
+        }
         bank = Bank(seed, databases)
         stack.enter_context(few_shards(8))
         world = stack.enter_context(World(seed))
@@ -224,7 +226,11 @@ def faults_of(seed: int) -> list[str]:
         return [
             *faults,
             *map(repr, world.errors),
-            *(repr(e.cause) for e in world.exits if isinstance(e.cause, Exception)),
+            *(
+                repr(process_exit.cause)
+                for process_exit in world.exits
+                if isinstance(process_exit.cause, Exception)
+            ),
         ]
 
 

@@ -27,7 +27,9 @@ class Pods:
     def __init__(self, world: World, seed: int) -> None:
         self.world, self.rng = world, random.Random(seed)
         self.volumes = dict.fromkeys("abcde", "first")
-        self.processes = {e: world.process(e, partial(self._run, e)) for e in self.volumes}
+        self.processes = {
+            volume: world.process(volume, partial(self._run, volume)) for volume in self.volumes
+        }
         self.nodes: dict[str, Node] = {}
 
     async def _run(self, name: str, runtime: SimRuntime) -> None:
@@ -72,7 +74,9 @@ class Pods:
 
     def until_ready(self, names: str) -> set[bytes]:
         """Return the clusters to which all running nodes then belong."""
-        self.until(lambda: all(e in self.nodes and not self.nodes[e].not_ready() for e in names))
+        self.until(
+            lambda: all(name in self.nodes and not self.nodes[name].not_ready() for name in names)
+        )
         return {node.metadata.state.cluster_id for node in self.nodes.values()} - {b""}
 
     def operate(self, action) -> None:

@@ -99,7 +99,9 @@ class _Company:
         await self._count("arrival", self._arrive())
         nodes = self._cluster.nodes.values()
         self._counts["rest: connections"] = max(len(node.server) for node in nodes)
-        self._counts["rest: copies"] = max(len(e.home.copies) if e.home else 0 for e in nodes)
+        self._counts["rest: copies"] = max(
+            len(node.home.copies) if node.home else 0 for node in nodes
+        )
         await self._count("rest", asyncio.sleep(20))
         await self._count("a common change", self._change())
         if len(nodes) > 1:

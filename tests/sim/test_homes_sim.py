@@ -93,7 +93,9 @@ async def one_connection_carries_lists_rules_items_and_a_drain(cluster: PolledCl
     await admin.configuration.publish("a.json", '{"n": 2}')
     delivery = await admin.configuration.wait_applied("a.json")
     assert (delivery.complete, delivery.subscribers, item.value["n"]) == (True, 1, 2)
-    await until(lambda: all(e.ids and e.feed.versions for e in program.callees.values()), 0.1)
+    await until(
+        lambda: all(callee.ids and callee.feed.versions for callee in program.callees.values()), 0.1
+    )
     own = next(names_in(cluster, led_by=HOME))
     caller = await Program(cluster, token=ADMIN.text).start(services[0], [own], port=2)
     assert (await program.registry.drain(own, "h:1", deregister=True)).complete
@@ -110,9 +112,9 @@ async def starters_and_sdk_clients_share_one_subscription(cluster: PolledCluster
     assert sum(len(holder.push.subscriptions.audience(key_of(service))) for holder in holders) == 1
     delivery = await cluster.admin.await_applied(service, await add_instance(cluster, service, 2))
     assert (delivery.complete, delivery.subscribers) == (True, 4)
-    assert {len(e) for e in (poller.ids(service), *(p.callees[service].ids for p in programs))} == {
-        2
-    }
+    assert {
+        len(ids) for ids in (poller.ids(service), *(p.callees[service].ids for p in programs))
+    } == {2}
     assert len((await cluster.admin.subscribers(service)).subscribers) == 4
 
 
@@ -162,7 +164,9 @@ async def a_client_that_is_ahead_of_its_home_keeps_no_ghost(cluster: PolledClust
     program = await at_home(cluster, service)
     watches, key = program.registry._watches, key_of(service)
     holders = [cluster.nodes[int(name[1:])] for name in holders_of(cluster, service)]
-    [(holder, relay)] = [(n, e) for n in holders for e in n.push.subscriptions.audience(key)]
+    [(holder, relay)] = [
+        (n, subscriber) for n in holders for subscriber in n.push.subscriptions.audience(key)
+    ]
     relay._write_paused = True  # type: ignore[attr-defined]
     ghost = await cluster.admin.register(service, host="ghost", port=1)
     await asyncio.sleep(0.2)
@@ -200,7 +204,9 @@ async def a_wait_for_a_later_position_of_the_shard_ends(cluster: PolledCluster) 
     service = await far_service(cluster)
     await at_home(cluster, service)
     others = (name for name in names_in(cluster) if name != service)
-    neighbour = next(e for e in others if shard_of(*key_of(e)) == shard_of(*key_of(service)))
+    neighbour = next(
+        other for other in others if shard_of(*key_of(other)) == shard_of(*key_of(service))
+    )
     later = await add_instance(cluster, neighbour, 7)
     delivery = await cluster.admin.await_applied(service, later, timeout=2)
     assert (delivery.complete, delivery.subscribers) == (True, 1)
@@ -245,7 +251,9 @@ async def a_drain_goes_around_a_home_that_cannot_reach_a_node(cluster: PolledClu
     await asyncio.sleep(_SETTLED_S)
     shard_map = cluster.admin._session.map
     own = next(names_in(cluster, led_by=HOME))
-    other = next(e for e in (4, 5) if e not in shard_map.rows[shard_of(*key_of(own))].holders)
+    other = next(
+        node for node in (4, 5) if node not in shard_map.rows[shard_of(*key_of(own))].holders
+    )
     cluster.world.network.cut(f"n{HOME}", f"n{other}")
     assert (await program.registry.drain(own, "h:1", timeout=5)).complete
 
@@ -309,10 +317,11 @@ async def a_holders_death_interrupts_nobody(cluster: PolledCluster) -> None:
     service = await far_service(cluster)
     callee = (await at_home(cluster, service)).callees[service]
     audience = {
-        e: cluster.nodes[int(e[1:])].push.subscriptions for e in holders_of(cluster, service)
+        holder: cluster.nodes[int(holder[1:])].push.subscriptions
+        for holder in holders_of(cluster, service)
     }
     cluster.world.processes[
-        next(e for e, its in audience.items() if its.audience(key_of(service)))
+        next(node for node, its in audience.items() if its.audience(key_of(service)))
     ].kill()
     for _ in range(200):
         assert callee.subscription.is_current
@@ -326,7 +335,9 @@ def _home_fails(fault: Callable[[PolledCluster], object], name: str) -> None:
         services = [await far_service(cluster), *islice(names_in(cluster), 3)]
         fleet = [await at_home(cluster, *services, port=port) for port in range(1, 21)]
         fault(cluster)
-        await until(lambda: all(HOME not in e.feeding and e.is_current for e in fleet), 7)
+        await until(
+            lambda: all(HOME not in program.feeding and program.is_current for program in fleet), 7
+        )
         assert max(len(program.feeding) for program in fleet) <= 2
         # A node that is cut off sends them away once the successor, their next home, is known.
         assert name == "cut_off" or len({program.feeding[0] for program in fleet}) >= 3, (
@@ -353,7 +364,9 @@ _home_fails(
 
 @scenario(mutants.relays_while_unfit)
 async def clients_follow_at_the_holders_while_no_majority_runs(cluster: PolledCluster) -> None:
-    service = next(e for e in names_in(cluster, not_at=HOME) if holders_of(cluster, e)[0] > "n2")
+    service = next(
+        name for name in names_in(cluster, not_at=HOME) if holders_of(cluster, name)[0] > "n2"
+    )
     await add_instance(cluster, service, 1)
     program = await at_home(cluster, service)
     for node in ("n1", "n2"):
@@ -369,12 +382,16 @@ async def clients_follow_at_the_holders_while_no_majority_runs(cluster: PolledCl
 @scenario(mutants.stays_on_a_dropped_shard)
 async def lists_stay_current_while_shards_come_and_go(cluster: PolledCluster) -> None:
     """A node leaves and returns, which gives each other node shards, and takes some away."""
-    services = list({shard_of(*key_of(e)): e for e in islice(names_in(cluster), 200)}.values())
+    services = list(
+        {shard_of(*key_of(name)): name for name in islice(names_in(cluster), 200)}.values()
+    )
     fleet = [await Program(cluster, token=ADMIN.text).start("", services) for _ in range(6)]
     administration = cluster.admin
     cluster.world.processes["n5"].kill()
     await administration.cluster_settings(lost_after_ms=10_000)
-    await until(lambda: all(5 not in e.holders for e in cluster.admin._session.map.rows.values()))
+    await until(
+        lambda: all(5 not in route.holders for route in cluster.admin._session.map.rows.values())
+    )
     await asyncio.sleep(_SETTLED_S)
     cluster.world.processes["n5"].start()
     for port in range(1, 41):
@@ -382,7 +399,9 @@ async def lists_stay_current_while_shards_come_and_go(cluster: PolledCluster) ->
             await add_instance(cluster, service, port)
         await asyncio.sleep(1)
         assert all(program.is_current for program in fleet)
-        assert {len(e.ids) for program in fleet for e in program.callees.values()} == {port}
+        assert {len(callee.ids) for program in fleet for callee in program.callees.values()} == {
+            port
+        }
     assert is_whole(NODES)(await administration.cluster_status())
 
 

@@ -114,7 +114,9 @@ class Story:
             )
 
         def used(time_ms: int) -> float:
-            return 1e8 + 25e6 * sum(e[0] < time_ms and e[1] == "v2" for e in self.counts)
+            return 1e8 + 25e6 * sum(
+                count[0] < time_ms and count[1] == "v2" for count in self.counts
+            )
 
         heaps = [
             series(1, "used_after_last_gc", lambda _: 1e8),
@@ -156,7 +158,10 @@ class Story:
             )
             return Calls(good + failed, failed, {20.0: good + failed})
 
-        return [Interval(e, of(e, "v2"), of(e, "v1")) for e in range(since_ms, until_ms, 10_000)]
+        return [
+            Interval(index, of(index, "v2"), of(index, "v1"))
+            for index in range(since_ms, until_ms, 10_000)
+        ]
 
     async def _tell(self, rollout: Rollout) -> None:
         self.told.add(rollout.verdict.state if rollout.verdict else "")
@@ -207,7 +212,11 @@ class Story:
                         await self._scale(registry, version, instances)
                     if found.marks.is_tidy:
                         items = await registry.configuration.items()
-                        off = [e.id for e in await registry.get("orders") if not e.available]
+                        off = [
+                            instance.id
+                            for instance in await registry.get("orders")
+                            if not instance.available
+                        ]
                         self.left_behind = [*(item.name for item in items), *off]
 
     async def _scale(self, registry: ssgovern.Registry, version: str, wanted: int) -> None:
@@ -273,14 +282,18 @@ class Story:
 
     def route(self, *rules: str) -> None:
         text = f"{{kind: route, service: orders, rules: [{', '.join(rules)}]}}"
-        self.as_team(lambda e: e.configuration.publish(DocumentName("orders", "route").item, text))
+        self.as_team(
+            lambda registry: registry.configuration.publish(
+                DocumentName("orders", "route").item, text
+            )
+        )
 
     def deploy(self, version: str, port: int, host: str = "127.0.0.9") -> Any:
         """Start an instance that the pipeline does not manage, and return its process."""
         self.running.setdefault(version, None)
         self.supervised[version] = 1
         place = {"host": host, "port": port}
-        return self.as_team(lambda e: e.register("orders", version=version, **place))
+        return self.as_team(lambda registry: registry.register("orders", version=version, **place))
 
     def start_old_version(self) -> None:
         self.seen: Rollout | None = None

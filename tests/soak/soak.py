@@ -86,7 +86,9 @@ class Soak:
             self.samples.append(self.work.stage.usage())
             if len(self.samples) % 12 == 1:
                 print(f"{left_s / 60:3.0f} min left: {dict(self.done)}")
-                memory = {name: e.memory_bytes // 10**6 for name, e in self.samples[-1].items()}
+                memory = {
+                    name: sample.memory_bytes // 10**6 for name, sample in self.samples[-1].items()
+                }
                 print(
                     "    MB:", {name: value for name, value in memory.items() if value}, flush=True
                 )

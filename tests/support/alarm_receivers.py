@@ -43,7 +43,11 @@ class MockReceiver(socketserver.ThreadingTCPServer):
 
     def events(self) -> list[tuple[str, str]]:
         """Return the name and the change of every event that a webhook received."""
-        return [(e["name"], e["change"]) for post in self.posts for e in post.document["events"]]
+        return [
+            (event["name"], event["change"])
+            for post in self.posts
+            for event in post.document["events"]
+        ]
 
 
 class HookHandler(BaseHTTPRequestHandler):

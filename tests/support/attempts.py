@@ -92,7 +92,9 @@ class Attempts:
         self, config: pytest.Config, items: list[pytest.Item]
     ) -> None:
         passed = set() if config.getoption("--again") else self._passed()
-        config.hook.pytest_deselected(items=[e for e in items if _name(e.nodeid) in passed])
+        config.hook.pytest_deselected(
+            items=[item for item in items if _name(item.nodeid) in passed]
+        )
         items[:] = [item for item in items if _name(item.nodeid) not in passed]
 
     def pytest_sessionstart(self) -> None:
@@ -131,8 +133,16 @@ class Attempts:
         """Yield the failures of tests that have passed since, each with its listed cause."""
         listed = tomllib.loads((self._root / CAUSES).read_text()).get("failure", [])
         causes = {(attempt["test"], attempt["commit"]): attempt for attempt in listed}
-        failures = {(e.test, e.commit): e for e in self._read() if e.outcome == "failed"}
-        yield from ((e, causes.get(key)) for key, e in failures.items() if e.test in passed)
+        failures = {
+            (attempt.test, attempt.commit): attempt
+            for attempt in self._read()
+            if attempt.outcome == "failed"
+        }
+        yield from (
+            (attempt, causes.get(key))
+            for key, attempt in failures.items()
+            if attempt.test in passed
+        )
 
 
 def _name(node_id: str) -> str:

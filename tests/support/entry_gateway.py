@@ -109,7 +109,9 @@ class Gateway:
             "clusters": [
                 cluster for callee in callees.values() for cluster in callee.clusters.values()
             ],
-            "endpoints": [e for callee in callees.values() for e in callee.endpoints.values()],
+            "endpoints": [
+                endpoint for callee in callees.values() for endpoint in callee.endpoints.values()
+            ],
             "filters": [*made.extensions, *self.compiler.extensions().values()],
             "secrets": made.secrets,
             "listeners": made.listeners,

@@ -68,7 +68,9 @@ class NewCluster:
     def is_ready(self) -> bool:
         path = "nacos/v1/console/health/readiness"
         try:
-            return all(self.http.get(f"http://127.0.0.1:{e}/{path}").is_success for e in self.ports)
+            return all(
+                self.http.get(f"http://127.0.0.1:{port}/{path}").is_success for port in self.ports
+            )
         except httpx.TransportError:
             return False
 

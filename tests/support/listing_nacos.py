@@ -54,7 +54,7 @@ class ListingNacos(ThreadingHTTPServer):
                 return {"hosts": [self._host(name)]}
             case "/v1/cs/configs" if "search" in query:
                 names = data.items if is_public else ()
-                return {"pageItems": [{"dataId": e, "group": "DEFAULT_GROUP"} for e in names]}
+                return {"pageItems": [{"dataId": name, "group": "DEFAULT_GROUP"} for name in names]}
             case "/v1/cs/configs":
                 item = data.items[query["dataId"]]
                 if "beta" in query:

@@ -20,7 +20,9 @@ async def controller_registers(http: httpx.AsyncClient, service: str, port: int)
         (await http.post(path, data=names | {"groupName": "DEFAULT_GROUP"})).raise_for_status()
         found = await http.get(path, params=grouped)
     clusters = found.raise_for_status().json()["clusters"]
-    if ("DEFAULT", "NONE") not in [(e["name"], e["healthChecker"]["type"]) for e in clusters]:
+    if ("DEFAULT", "NONE") not in [
+        (cluster["name"], cluster["healthChecker"]["type"]) for cluster in clusters
+    ]:
         form = {"clusterName": "DEFAULT", "checkPort": "80", "useInstancePort4Check": "true"}
         form["healthChecker"] = '{"type":"NONE"}'
         (await http.put("/nacos/v1/ns/cluster", data=names | form)).raise_for_status()
@@ -52,7 +54,7 @@ async def terraform_manages(http: httpx.AsyncClient, base: str, user: str, passw
 
     async def namespaces() -> dict[str, tuple[str, str]]:
         rows = await send("GET", spaces + suffix, {})
-        return {e["namespace"]: (e["namespaceShowName"], e["namespaceDesc"]) for e in rows}
+        return {row["namespace"]: (row["namespaceShowName"], row["namespaceDesc"]) for row in rows}
 
     space = {"customNamespaceId": "tf", "namespaceName": "One", "namespaceDesc": "first"}
     await send("POST", spaces, space)
@@ -73,7 +75,10 @@ async def terraform_manages(http: httpx.AsyncClient, base: str, user: str, passw
         assert found["namespaceId" if is_v3 else "tenant"] == "tf"
     search = {"dataId": "", "search": "accurate", "pageNo": "1", "pageSize": "100"}
     page = await send("GET", items + suffix, item | search)
-    assert ([e["dataId"] for e in page["pageItems"]], page["pagesAvailable"]) == (["a.yaml"], 1)
+    assert ([page_item["dataId"] for page_item in page["pageItems"]], page["pagesAvailable"]) == (
+        ["a.yaml"],
+        1,
+    )
     await send("DELETE", items, item)
     assert await send("GET", items, item | {"show": "all"}) is None
     await send("DELETE", spaces, {"namespaceId": "tf"})

@@ -38,7 +38,7 @@ def old_token(user: str, life_s: int = 18_000, secret: bytes = SECRET, bits: int
         return base64.urlsafe_b64encode(raw).decode().rstrip("=")
 
     parts = {"alg": f"HS{bits}"}, {"sub": user, "exp": int(time.time()) + life_s}
-    signed = ".".join(encoded(json.dumps(e, separators=(",", ":")).encode()) for e in parts)
+    signed = ".".join(encoded(json.dumps(part, separators=(",", ":")).encode()) for part in parts)
     return f"{signed}.{encoded(hmac.digest(secret, signed.encode(), f'sha{bits}'))}"
 
 

@@ -66,7 +66,7 @@ class Poller:
         self.name, self.node, self.id = name, node, f"{name}-process"
         self.authorization = token and f"Bearer {token}"
         self.services: dict[str, dict[str, Any]] = {service: {"tag": ""} for service in services}
-        self.items: dict[str, dict[str, Any]] = {e: {"tag": "", "version": 0} for e in items}
+        self.items: dict[str, dict[str, Any]] = {item: {"tag": "", "version": 0} for item in items}
         self.own = ""
         """The one of its services that it serves."""
         self.labels: dict[str, str] = {}
@@ -164,7 +164,11 @@ class Poller:
                     instance["id"]: instance
                     for instance in (*known["instances"], *service["instances"])
                 }
-                new["instances"] = [by_id[e] for e in sorted(by_id) if e not in service["removed"]]
+                new["instances"] = [
+                    by_id[instance_id]
+                    for instance_id in sorted(by_id)
+                    if instance_id not in service["removed"]
+                ]
             self.services[service["service"]] = new
         self.items |= {item["name"]: item for item in answer["items"]}
         if answer["lease_lost"]:
@@ -243,7 +247,7 @@ def with_polled_cluster(
             cluster.runtime = runtime
             client = ssgovern.connect(ADDRESSES, runtime=runtime, timeout=60, token=token)
             async with client as cluster.admin, asyncio.TaskGroup() as cluster.tasks:
-                await until(lambda: not any(e.not_ready() for e in cluster.nodes.values()))
+                await until(lambda: not any(node.not_ready() for node in cluster.nodes.values()))
                 if size > 1:
                     await until_status(cluster.admin, is_whole(size))
                 await body(cluster)

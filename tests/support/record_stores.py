@@ -130,12 +130,12 @@ class RecordStoreContract:
         for service in ("mysql", "web"):
             assert store.traces(service=service, order="slowest") == [root["trace_id"]]
         found = store.ask(q.StatementsQuery, service="mysql").statements
-        assert [(e.statement, e.calls, e.mean_ms, e.max_ms) for e in found] == [
+        assert [(row.statement, row.calls, row.mean_ms, row.max_ms) for row in found] == [
             ("SELECT ?", 2, 300, 400),
             ("COMMIT", 1, 5, 5),
         ]
         hops = store.ask(q.CallTreeQuery, service="web", route="GET /o").hops
-        assert [(e.service, e.calls) for e in hops] == [("web", 1), ("mysql", 3), ("pay", 1)]
+        assert [(hop.service, hop.calls) for hop in hops] == [("web", 1), ("mysql", 3), ("pay", 1)]
 
     def test_a_large_trace_keeps_its_failures(self, store: StoreUnderTest) -> None:
         """A late and short failed span is returned with its ancestors and its links."""
@@ -152,7 +152,9 @@ class RecordStoreContract:
         assert (len(trace.spans), trace.more) == (2_000, True)
         kept = [record.span_id for record in (trace.spans[0], *trace.spans[-2:])]
         assert kept == [record["span_id"].hex() for record in (root, parent, failed)]
-        assert [(e.trace_id, e.span_id) for e in trace.spans[-1].links] == [("07" * 16, "08" * 8)]
+        assert [(link.trace_id, link.span_id) for link in trace.spans[-1].links] == [
+            ("07" * 16, "08" * 8)
+        ]
 
     def test_spans_are_found_by_each_condition(self, store: StoreUnderTest) -> None:
         """Each condition selects exactly its spans, in the order that was asked for."""

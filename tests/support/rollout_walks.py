@@ -95,7 +95,10 @@ class Walk:
 
     @property
     def instances(self) -> list[Instance]:
-        return [replace(e, healthy=e.version != self._mood["down"]) for e in self._all]
+        return [
+            replace(instance, healthy=instance.version != self._mood["down"])
+            for instance in self._all
+        ]
 
     def step(self, record: Any) -> str:
         """Let five seconds pass; return a person's command, if there is one."""
@@ -108,7 +111,10 @@ class Walk:
         self.team_route &= rng.random() > 0.005
         if self.now_ms % 10_000 == 0:
             harms = mood["harms"] if percent else ""
-            new, old = (_CALLS["failing" if harms == "both" else mood[e]] for e in ("new", "old"))
+            new, old = (
+                _CALLS["failing" if harms == "both" else mood[version]]
+                for version in ("new", "old")
+            )
             new, old = new if percent else Calls(), old if percent < 100 else Calls()
             gap_ms = self.now_ms + 10_000 if mood["has_gap"] else 0
             routes = {"GET /": RouteCalls("GET /", new, old)}
@@ -133,14 +139,21 @@ class Walk:
             "before": self._before if is_read else None,
             "veto": ("alarm", "errors") if self._rng.random() < 0.001 else None,
             "readers": {"cart": Baseline(through_ms=self.now_ms)} if "readers" in record else {},
-            "callers": [e for e in self._callers if is_read and from_ms <= e.start_ms <= until_ms],
+            "callers": [
+                caller
+                for caller in self._callers
+                if is_read and from_ms <= caller.start_ms <= until_ms
+            ],
             "caller_baselines": callers.frozen(usual) if is_read else None,
             "critical": alarms if is_read else None,
         }
 
     def mark(self, mark: Any) -> None:
         change = {"weight": mark.weight} if mark.enabled is None else {"enabled": mark.enabled}
-        self._all = [replace(e, **change) if e.id == mark.instance.id else e for e in self._all]
+        self._all = [
+            replace(instance, **change) if instance.id == mark.instance.id else instance
+            for instance in self._all
+        ]
 
     def publish(self, item: str, wire: Any, if_version: int) -> None:
         present, _ = self.items.pop(item, (None, None))

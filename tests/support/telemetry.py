@@ -254,7 +254,10 @@ class Watched:
         return found
 
     def edges(self) -> dict[tuple[str, str], int]:
-        return {(e["caller"], e["callee"]): e["calls"] for e in self.get("topology")["edges"]}
+        return {
+            (edge["caller"], edge["callee"]): edge["calls"]
+            for edge in self.get("topology")["edges"]
+        }
 
     def child(self) -> psutil.Process:
         assert self.node._process is not None

@@ -54,7 +54,9 @@ class Checkout:
             check=False,
         )
         assert done.returncode == code, done.stdout + done.stderr
-        results = [e for e in done.stdout.splitlines() if "PASSED" in e or "FAILED" in e]
+        results = [
+            line for line in done.stdout.splitlines() if "PASSED" in line or "FAILED" in line
+        ]
         return {test for test in (SEATA, CONSUL) if any(test in line for line in results)}
 
 
@@ -93,7 +95,9 @@ def test_a_run_resumes_and_a_mended_failure_needs_its_cause(tmp_path: Path) -> N
 )
 def test_a_change_touches_every_area_unless_it_is_confined(changed: str, touched: str) -> None:
     names = "dns", "consul", "upgrade"
-    assert [e for e in names if can_touch(changed, f"tests/compat/test_{e}.py")] == touched.split()
+    assert [
+        name for name in names if can_touch(changed, f"tests/compat/test_{name}.py")
+    ] == touched.split()
 
 
 def test_an_unknown_cause_must_be_a_known_fault_that_lost_nothing() -> None:

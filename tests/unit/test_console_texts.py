@@ -59,7 +59,11 @@ def is_text(node: ast.AST) -> bool:
 
 
 def strings(node: ast.AST) -> Iterator[ast.Constant]:
-    return (e for e in ast.walk(node) if isinstance(e, ast.Constant) and isinstance(e.value, str))
+    return (
+        child
+        for child in ast.walk(node)
+        if isinstance(child, ast.Constant) and isinstance(child.value, str)
+    )
 
 
 def spelled(node: ast.expr, gap: str = "{}") -> str | None:
@@ -73,7 +77,11 @@ def placeholders(node: ast.expr) -> set[str]:
     """Return the fields of a template, or the variables of an f-string."""
     if not isinstance(node, ast.Constant):
         called = {child.func for child in ast.walk(node) if isinstance(child, ast.Call)}
-        return {e.id for e in ast.walk(node) if isinstance(e, ast.Name) and e not in called}
+        return {
+            child.id
+            for child in ast.walk(node)
+            if isinstance(child, ast.Name) and child not in called
+        }
     names = [name for _, name, _, _ in Formatter().parse(str(node.value)) if name is not None]
     return {*filter(None, names), *map(str, range(names.count("")))}
 
@@ -91,7 +99,10 @@ def incomplete_texts(tree: ast.AST) -> Faults:
                 yield node.lineno, f"no Chinese for {english!r}"
             if HAN.search(english):
                 yield node.lineno, f"Chinese in the English half {english!r}"
-        in_english, in_chinese = ({SAME_VALUE.get(e, e) for e in placeholders(h)} for h in halves)
+        in_english, in_chinese = (
+            {SAME_VALUE.get(placeholder, placeholder) for placeholder in placeholders(h)}
+            for h in halves
+        )
         if in_english != in_chinese and not english.startswith(OTHER_PLACEHOLDERS):
             yield node.lineno, f"the placeholders differ in {english!r}"
 

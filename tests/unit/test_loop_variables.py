@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-_VAGUE = "each|it|one"
+_VAGUE = "e|each|it|one"
 _SUSPECT = re.compile(rf"\b(for|lambda) [\w,*() ]*\b({_VAGUE})\b[\w,() ]*( in\b|:)")
 
 
@@ -51,7 +51,7 @@ _FINDERS = {"py": _python, "html": _template, "java": _java}
     ],
 )
 def test_no_loop_variable_has_a_vague_name(pattern: str) -> None:
-    """No variable of a loop or a lambda is called `each`, `it` or `one`."""
+    """No variable of a loop or a lambda is called `e`, `each`, `it` or `one`."""
     find = _FINDERS[pattern.rpartition(".")[2]]
     paths = [path for path in ROOT.glob(pattern) if "node_modules" not in path.parts]
     assert paths

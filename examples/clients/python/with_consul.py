@@ -14,7 +14,7 @@ ID = f"orders-{PORT}"
 
 def follow_instances(client, index):
     index, entries = client.health.service("orders", passing=True, index=index)
-    addresses = sorted("{Address}:{Port}".format(**each["Service"]) for each in entries)
+    addresses = sorted("{Address}:{Port}".format(**entry["Service"]) for entry in entries)
     print("orders:", *addresses, flush=True)
     return index
 

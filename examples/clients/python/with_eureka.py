@@ -20,7 +20,7 @@ shown = None
 try:
     while True:
         instances = client.applications.get_application("ORDERS").up_instances
-        addresses = sorted(f"{each.ipAddr}:{each.port.port}" for each in instances)
+        addresses = sorted(f"{instance.ipAddr}:{instance.port.port}" for instance in instances)
         if addresses != shown:
             print("orders:", *addresses, flush=True)
             shown = addresses

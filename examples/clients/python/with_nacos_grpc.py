@@ -10,7 +10,9 @@ ME = {"service_name": "orders", "ip": "127.0.0.1", "port": int(os.environ.get("P
 
 
 async def show_instances(instances):
-    addresses = sorted(f"{each.ip}:{each.port}" for each in instances if each.healthy)
+    addresses = sorted(
+        f"{instance.ip}:{instance.port}" for instance in instances if instance.healthy
+    )
     print("orders:", *addresses, flush=True)
 
 

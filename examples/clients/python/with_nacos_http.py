@@ -32,7 +32,7 @@ def main():
             except Exception as error:  # noqa: BLE001 - the library raises many unrelated classes
                 print("retrying:", error, file=sys.stderr)
             else:
-                addresses = sorted(f"{each['ip']}:{each['port']}" for each in hosts)
+                addresses = sorted(f"{host['ip']}:{host['port']}" for host in hosts)
                 if addresses != shown:
                     print("orders:", *addresses, flush=True)
                     shown = addresses

@@ -145,7 +145,7 @@ def count_loads(clients: Iterable[ModelClient], shard_map: ClientMap) -> ClientL
         if home := spread.home(0.0):
             loads.homed[home] += home != primary
             loads.add_feeds(dict.fromkeys(client.followed, home))
-            lacking = (e for e in client.followed if spread.relays(home, shard_of(*e), 0.0))
+            lacking = (key for key in client.followed if spread.relays(home, shard_of(*key), 0.0))
             loads.copies[home].update(dict.fromkeys(lacking))
         else:
             _follow_at_holders(loads, spread, client.followed, primary)

@@ -50,9 +50,10 @@ async def in_chosen_namespace(
             if is_mistaken:
                 raise _is_a_name(target.namespace, meant, advice, option)
             _note(target, f"warning: this uses the id {target.namespace}. For the name, {advice}.")
-    if (it := names.of(target.namespace)).name or it.is_production:
+    if (namespace := names.of(target.namespace)).name or namespace.is_production:
         role = "Namespace" if option == "namespace" else "To namespace"
-        _note(target, f"{role}: {names.with_id(it.id)}{', PRODUCTION' if it.is_production else ''}")
+        mark = ", PRODUCTION" if namespace.is_production else ""
+        _note(target, f"{role}: {names.with_id(namespace.id)}{mark}")
     return target
 
 

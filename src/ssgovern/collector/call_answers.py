@@ -75,7 +75,9 @@ def _services(
     calls: MergedCalls, names: Collection[str], query: queries.CallsQuery[Any]
 ) -> list[answers.ServiceCalls]:
     received = grouped(counted_once(calls.tallies, calls.step_s, query), lambda tally: tally.callee)
-    reporting = {e.caller if e.view in CALLERS_VIEWS else e.callee for e in calls.tallies}
+    reporting = {
+        tally.caller if tally.view in CALLERS_VIEWS else tally.callee for tally in calls.tallies
+    }
     by_callee = grouped(calls.tallies, lambda tally: tally.callee)
     found = [
         answers.ServiceCalls(
@@ -119,7 +121,9 @@ def graph_fields(calls: MergedCalls, query: queries.TopologyQuery) -> dict[str, 
     weights = {pair: calls_in(some) - calls_in(named.get(pair, ())) for pair, some in edges.items()}
     hops = _hops(edges, query.around, query.depth) if query.around else dict.fromkeys(edges, 0)
     order = sorted(hops, key=lambda pair: (hops[pair], -weights[pair], pair))
-    shown, rest = cut(order, query.top, query.focus, lambda e: (hops[e], trouble_rank(edges[e])))
+    shown, rest = cut(
+        order, query.top, query.focus, lambda edge: (hops[edge], trouble_rank(edges[edge]))
+    )
     ends = {name for pair in (pairs if query.focus.has_all_services else shown) for name in pair}
     return {
         "edges": [

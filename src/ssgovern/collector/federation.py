@@ -83,7 +83,7 @@ class Federation:
 
         Raises SsGovernError.
         """
-        return await self._answer(query, query.question(self._wall_ms(), None), lambda e: e)
+        return await self._answer(query, query.question(self._wall_ms(), None), lambda value: value)
 
     async def answer_json(self, body: bytes) -> bytes:
         """Answer a node's question."""

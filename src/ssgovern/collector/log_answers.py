@@ -32,7 +32,9 @@ def summary_fields(tallies: Sequence[LogTally], step_ms: int, types_max: int) ->
     by_type = grouped(
         (tally for tally in tallies if tally.exception), lambda tally: tally.exception
     )
-    groups = sorted(by_type.items(), key=lambda e: (-sum(tally.lines for tally in e[1]), e[0]))
+    groups = sorted(
+        by_type.items(), key=lambda entry: (-sum(tally.lines for tally in entry[1]), entry[0])
+    )
     if rest := [tally for _, some in groups[types_max:] for tally in some]:
         groups[types_max:] = [(OTHER, rest)]
     exceptions = [

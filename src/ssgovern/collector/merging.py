@@ -44,10 +44,12 @@ def merged[A: answers.TelemetryAnswer](
         calls = call_answers.MergedCalls(tallies, *range_s, step_s, query.cells)
         if isinstance(query, queries.VersionsQuery):
             fields = version_fields(
-                calls, [e for partial in partials for e in partial.routes], query
+                calls, [route for partial in partials for route in partial.routes], query
             )
             fields["signs"] = [count for partial in partials for count in partial.signs]
-            fields["gaps"] = [e for partial in partials for e in partial.gaps if e[1] > since_ms]
+            fields["gaps"] = [
+                gap for partial in partials for gap in partial.gaps if gap[1] > since_ms
+            ]
         else:
             fields = _of_calls(query, calls)
     elif isinstance(query, queries.SignsQuery):
@@ -80,7 +82,9 @@ def merged[A: answers.TelemetryAnswer](
             query, [row for partial in partials for row in partial.statements]
         )
     elif isinstance(query, queries.CallTreeQuery):
-        fields = span_answers.tree_fields(query, (e for partial in partials for e in partial.hits))
+        fields = span_answers.tree_fields(
+            query, (span for partial in partials for span in partial.hits)
+        )
     elif isinstance(query, queries.SpanNamesQuery):
         fields = {"names": sorted({name for partial in partials for name in partial.names if name})}
     elif isinstance(query, NotableQuery):
@@ -91,7 +95,7 @@ def merged[A: answers.TelemetryAnswer](
         if isinstance(query, queries.TotalsQuery):
             fields |= {
                 "bounds_s": BOUNDS_S,
-                "calls": [e for partial in partials for e in partial.totals],
+                "calls": [total for partial in partials for total in partial.totals],
             }
     fields["more"] = fields.get("more", False) or any(partial.more for partial in partials)
     fields.setdefault("thinned_until_ms", max(partial.thinned_until_ms for partial in partials))
@@ -157,7 +161,9 @@ def _trace_summary(hits: Sequence[answers.SpanSummary], service: str) -> answers
     # Summarize the trace by its longest matching span, because that span is nearest to the root.
     # Prefer the service's own spans to those of its callers.
     longest = max(hits, key=lambda span: (span.service == service, span.duration_us))
-    _, failed_in = max(((e.start_us, e.service) for e in hits if e.failed), default=(0, ""))
+    _, failed_in = max(
+        ((span.start_us, span.service) for span in hits if span.failed), default=(0, "")
+    )
     return answers.TraceSummary(**dict(longest), failed_in=failed_in)
 
 
@@ -223,10 +229,12 @@ def _of_samples(
             for (name, labels), (time_s, count, total, _) in _latest_points(some).items()
             if name and until_ms - 1000 * time_s < STALE_MS
         )
-        return -max((e.value(readings) or 0 for e in quantities if readings), default=-1)
+        return -max(
+            (quantity.value(readings) or 0 for quantity in quantities if readings), default=-1
+        )
 
-    def is_wanted(each: SampleTally) -> bool:
-        return query.service in ("", each.service) and query.instance in ("", each.instance)
+    def is_wanted(tally: SampleTally) -> bool:
+        return query.service in ("", tally.service) and query.instance in ("", tally.instance)
 
     fields: dict[str, Any] = {"step_ms": step_s * 1000}
     if isinstance(query, queries.MachinesQuery):
@@ -237,14 +245,18 @@ def _of_samples(
                 services=sorted({tally.service for tally in some if tally.service}),
                 samples=_latest(tally for tally in some if not tally.service),
             )
-            for some in shown({k: e for k, e in machines.items() if any(map(is_wanted, e))})
+            for some in shown(
+                {k: machine for k, machine in machines.items() if any(map(is_wanted, machine))}
+            )
         ]
     elif isinstance(query, queries.RuntimesQuery):
         fields["runtimes"] = [
             answers.SampledRuntime(
                 service=service, instance=instance, machine=machine, samples=_latest(some)
             )
-            for some in shown(grouped(tallies, lambda e: (e.service, e.instance, e.machine)))
+            for some in shown(
+                grouped(tallies, lambda tally: (tally.service, tally.instance, tally.machine))
+            )
             for machine, service, instance in [some[0][:3]]
         ]
     else:

@@ -81,8 +81,10 @@ def metric_fields(
     """Return the fields of the answer."""
     since_ms = min(partial.since_ms for partial in partials)
     until_ms = min(max(partial.until_ms for partial in partials), now_ms)
-    meanings = {stream: e for partial in partials for stream, e in partial.meanings.items()}
-    tallies = (e for partial in partials for e in partial.metrics)
+    meanings = {
+        stream: meaning for partial in partials for stream, meaning in partial.meanings.items()
+    }
+    tallies = (metric for partial in partials for metric in partial.metrics)
     streams = grouped(tallies, lambda tally: meanings.get(tally.stream, tally.stream))
     merged = (
         some[-1]._replace(points=sorted({p[0]: p for tally in some for p in tally.points}.values()))
@@ -100,19 +102,21 @@ def metric_fields(
     steps = _Steps(since_ms, until_ms, step_ms, settled_ms, known_ms)
     top = len(series) if query.focus.is_whole else query.top
     of_services = grouped(exports, lambda tally: tally.service)
-    metrics = grouped((e for e in series if e.name != EXPORTS), lambda e: (e[2:5], e.unit))
+    metrics = grouped(
+        (tally for tally in series if tally.name != EXPORTS), lambda tally: (tally[2:5], tally.unit)
+    )
     shown = [
         _metric(query, metrics[key], of_services.get(metrics[key][0].service, []), steps)
         for key in sorted(metrics)
     ]
     dropped = Counter[tuple[str, str, str]]()
-    for loss in (e for partial in partials for e in partial.dropped):
+    for loss in (telemetry_loss for partial in partials for telemetry_loss in partial.dropped):
         dropped[loss.service, loss.what, loss.why] += loss.count
     return {
         "step_ms": steps.step_ms,
         "delay_ms": delay_ms,
         "started_ms": max(partial.started_ms for partial in partials),
-        "metrics": [e.model_copy(update={"lines": e.lines[:top]}) for e in shown],
+        "metrics": [metric.model_copy(update={"lines": metric.lines[:top]}) for metric in shown],
         "more": any(len(metric.lines) > top for metric in shown),
         "senders": sorted({(tally.service, _line_of(tally, query.by)) for tally in exports}),
         "dropped": [

@@ -298,7 +298,7 @@ class Collector:
         admission = collector_admission()
         http, shared = (
             HttpServer(
-                e,
+                collector_app,
                 self._runtime.wall_ms,
                 bounds,
                 descriptors,
@@ -307,7 +307,7 @@ class Collector:
                 wrap=self.intake.backpressure.wrap,
                 priority_of=priority_of_request,
             )
-            for e in (app, shared_app)
+            for collector_app in (app, shared_app)
         )
         grpc = OtlpGrpcPort(
             self.intake, self.membership, descriptors, PortGate(admission, "the gRPC port")

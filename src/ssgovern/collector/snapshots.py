@@ -54,7 +54,9 @@ class CountSnapshots:
 
     def _discard(self) -> None:
         for copying in self._held.values():
-            copying.add_done_callback(lambda e: None if e.exception() else os.close(e.result()))
+            copying.add_done_callback(
+                lambda future: None if future.exception() else os.close(future.result())
+            )
         self._held.clear()
 
     def _copy(self, name: str) -> int:

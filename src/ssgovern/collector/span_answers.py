@@ -81,7 +81,7 @@ class _Trace:
             self.is_cut |= bool(made)
             return
         for key, some in grouped(made, lambda callee_call: callee_call.key).items():
-            covered_us = 0 if key[2] else min(_covered_us(e.span for e in some), duration_us)
+            covered_us = 0 if key[2] else min(_covered_us(hop.span for hop in some), duration_us)
             part = covered_us / (sum(callee_call.span.duration_us for callee_call in some) or 1)
             for callee_call in some:
                 self._add(callee_call, hop.below.setdefault(key, _Hop()), weight * part, depth + 1)
@@ -95,12 +95,16 @@ class _Trace:
             span, below = self.spans[index], self._children.get(index, [])
             is_outgoing = span.kind in ("client", "producer")
             # An outgoing span without a peer only wraps the real call, as an ORM's may.
-            is_wrapper = is_outgoing and not span.peer and any(self._is(e, "client") for e in below)
+            is_wrapper = (
+                is_outgoing and not span.peer and any(self._is(child, "client") for child in below)
+            )
             if span.kind == "internal" or span.route == WAITING or is_wrapper:
                 stack += below
             elif served := [child for child in below if is_outgoing and self._is(child, "server")]:
                 self._seen.update(served)
-                callee = max((self.spans[e] for e in served), key=lambda summary: summary.start_us)
+                callee = max(
+                    (self.spans[index] for index in served), key=lambda summary: summary.start_us
+                )
                 key = callee.service, _route_of(callee), False
                 yield _Call(span, key, span.failed or callee.failed, [index, *served])
             else:
@@ -121,7 +125,9 @@ def _route_of(span: SpanSummary) -> str:
 def _covered_us(spans: Iterable[SpanSummary]) -> int:
     """Return the time during which at least one of the spans ran."""
     covered_us = reached_us = 0
-    for start_us, end_us in sorted((e.start_us, e.start_us + e.duration_us) for e in spans):
+    for start_us, end_us in sorted(
+        (span.start_us, span.start_us + span.duration_us) for span in spans
+    ):
         covered_us += max(end_us - max(start_us, reached_us), 0)
         reached_us = max(reached_us, end_us)
     return covered_us

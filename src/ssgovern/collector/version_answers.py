@@ -29,9 +29,17 @@ def version_fields(
     counts: list[RouteCount] = []
     marked: list[RouteCount] = []
     for some in grouped(routes, lambda tally: (tally.callee, tally.time_s)).values():
-        counts += _of_interval([e._replace(status_class=e.status_class % MARKED) for e in some])
-        if keys := {(e.version, route_key(e.name)) for e in some if e.status_class > MARKED}:
-            marked += (e for e in _of_interval(some) if (e.version, route_key(e.route)) in keys)
+        counts += _of_interval(
+            [tally._replace(status_class=tally.status_class % MARKED) for tally in some]
+        )
+        if keys := {
+            (tally.version, route_key(tally.name)) for tally in some if tally.status_class > MARKED
+        }:
+            marked += (
+                count
+                for count in _of_interval(some)
+                if (count.version, route_key(count.route)) in keys
+            )
     step_ms = calls.step_s * 1000
     return {"step_ms": step_ms, "series": series, "routes": counts, "marked_routes": marked}
 
@@ -40,7 +48,7 @@ def outcome_fields(calls: MergedCalls, query: OutcomesQuery) -> dict[str, Any]:
     """Return the fields of an `OutcomeList`."""
     tallies = counted_once(calls.tallies, calls.step_s, query)
     rows = grouped(tallies, lambda tally: (1000 * tally.time_s, tally.callee, tally.group)).items()
-    outcomes = [(*key, calls_in(some), sum(e.errors for e in some)) for key, some in rows]
+    outcomes = [(*key, calls_in(some), sum(tally.errors for tally in some)) for key, some in rows]
     return {"outcomes": outcomes, "step_ms": 1000 * calls.step_s}
 
 

@@ -45,7 +45,9 @@ def summed_views(tallies: Sequence[CallTally]) -> dict[str, tuple[int, int]]:
         return one_view(alike or some, CALLEES_FIRST)[0].view
 
     callees = grouped(tallies, lambda tally: tally.callee)
-    ordered = sorted(callees, key=lambda name: (-sum(e.errors for e in callees[name]), name))
+    ordered = sorted(
+        callees, key=lambda name: (-sum(callee.errors for callee in callees[name]), name)
+    )
     return {
         name: (view_of(callees[name], failed=False), view_of(callees[name], failed=True))
         for name in ordered[_STEPWISE_CALLEES_MAX:]

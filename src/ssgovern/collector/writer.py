@@ -275,7 +275,9 @@ class TelemetryWriter:
         if not self._settings.metrics_series:
             reasons.discard("collector-limit")
         self._dropped_s = self._dropped_s | dict.fromkeys(sorted(reasons), now_s)
-        self.stored["calls"] += sum(sum(e.values()) for batch in new for e in batch.calls.values())
+        self.stored["calls"] += sum(
+            sum(call.values()) for batch in new for call in batch.calls.values()
+        )
         self.stored["spans"] += sum(len(batch.spans) for batch in new)
         self.stored["logs"] += sum(len(batch.logs) for batch in new)
         self.stored["samples"] += sum(len(batch.samples) for batch in new)

@@ -21,7 +21,7 @@ _PACKAGE = "envoy.service.ext_proc.v3"
 def body_length_handler() -> grpc.GenericRpcHandler:
     """Return the service for an asynchronous gRPC server."""
     request, response = (
-        message_class(f"{_PACKAGE}.Processing{e}") for e in ("Request", "Response")
+        message_class(f"{_PACKAGE}.Processing{suffix}") for suffix in ("Request", "Response")
     )
 
     def measured(message: bytes) -> tuple[bool, bool, int]:

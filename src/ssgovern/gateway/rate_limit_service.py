@@ -55,7 +55,7 @@ class SharedLimitService:
     def handler(self) -> grpc.GenericRpcHandler:
         """Return the service for an asynchronous gRPC server."""
         request, response = (
-            message_class(f"{_PACKAGE}.RateLimit{e}") for e in ("Request", "Response")
+            message_class(f"{_PACKAGE}.RateLimit{suffix}") for suffix in ("Request", "Response")
         )
 
         async def answer(asked: Any, _: object) -> Any:

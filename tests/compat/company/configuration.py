@@ -88,7 +88,9 @@ class Configuration(Part):
     def change(self) -> None:
         site, number = self.site, self._approved + 1
         items = site.registry.configuration
-        items.release(f"r{number}", {f"{e}.yaml": f"{e}: {number}" for e in ("net", "gross")})
+        items.release(
+            f"r{number}", {f"{name}.yaml": f"{name}: {number}" for name in ("net", "gross")}
+        )
         site.run(f"config publish - --as {_ITEM} -n test --secret", f"title=title-{number}")
         promote = f"config promote-keys {_ITEM} title -n test --to-namespace default --json"
         proposal = json.loads(site.run(promote, token=self._author))["proposal"]

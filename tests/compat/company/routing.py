@@ -16,7 +16,11 @@ from company.site import HOST, Part, eventually, expect, get
 _GO = 8005
 _VERSIONS = ("v1", "v2", "v3")
 _CALLS = 30
-_THROUGH_GATEWAY = ("to/orders/1", "flask/queued/orders/1", *(f"{e}/to/orders/1" for e in PORTS))
+_THROUGH_GATEWAY = (
+    "to/orders/1",
+    "flask/queued/orders/1",
+    *(f"{port}/to/orders/1" for port in PORTS),
+)
 _WAYS = (*((GATEWAY, path) for path in _THROUGH_GATEWAY), (PORTS["fastapi"], "grpc"), (_GO, ""))
 _LANE = "{kind: lane, name: gray, enter: [{at: gateway, match: {headers: {x-tenant: t%d}}}]}"
 _CANARY = """

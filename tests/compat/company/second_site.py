@@ -27,7 +27,9 @@ class SecondSite(Part):
 
     def start(self) -> None:
         site, ca = self.site, str(self.site.east / "ca.pem")
-        servers = (f"server {{ listen {port}; return 200 {e}; }}" for e, port in _PORTS.items())
+        servers = (
+            f"server {{ listen {port}; return 200 {name}; }}" for name, port in _PORTS.items()
+        )
         site.start("search", site.nginx("search", "\n".join(servers)))
         self._node = site.start("east", f"env -u SS_GOVERN_TLS_CA sh {site.east}/start.sh")
         admin = (site.east.parent / "operator/admin.token").read_text().strip()
@@ -45,7 +47,10 @@ class SecondSite(Part):
 
     def _token(self, name: str, role: str, *grants: str) -> str:
         nodes, ca, admin = self._logins[name]
-        there, rights = f"-s {nodes} --tls-ca {ca}", " ".join(f"--grant '{e}'" for e in grants)
+        there, rights = (
+            f"-s {nodes} --tls-ca {ca}",
+            " ".join(f"--grant '{grant}'" for grant in grants),
+        )
         self.site.run(f"access roles set {role} {rights} {there}", token=admin)
         return self.site.run(f"access tokens create --role {role} {there}", token=admin).strip()
 

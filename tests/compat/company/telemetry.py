@@ -82,7 +82,11 @@ class Telemetry(Part):
     def _dropped(self, service: str) -> Counter[str]:
         """Return how many spans and lines the collector says that it had no room for."""
         [state] = self.site.query("telemetry/status")["collectors"]
-        own = (e for e in state["losses"] if (e["service"], e["why"]) == (service, "storage"))
+        own = (
+            loss
+            for loss in state["losses"]
+            if (loss["service"], loss["why"]) == (service, "storage")
+        )
         return sum((Counter({loss["what"]: loss["count"]}) for loss in own), Counter())
 
     def _check_ours(self, service: str, sent_s: dict[str, float], repaired_s: float) -> None:

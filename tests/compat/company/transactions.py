@@ -62,7 +62,9 @@ class Transactions(Part):
         python = site.start("bank", f"exec python {PROGRAMS}/with_databases.py", token, **env)
         token = site.grant("teller", "--uses seata")
         java = site.start("teller", _JAVA, spas_accessKey=token, spas_secretKey="unused", **env)
-        self._programs = {kind: python if e == "python" else java for kind, e in _KINDS.items()}
+        self._programs = {
+            kind: python if language == "python" else java for kind, language in _KINDS.items()
+        }
         self._until_each("committed")
 
     def _told(self, kind: str) -> list[tuple[str, str]]:
@@ -70,14 +72,26 @@ class Transactions(Part):
 
     def _until_each(self, outcome: str) -> None:
         seen = {kind: len(self._told(kind)) for kind in _KINDS}
-        expect(lambda: [e for e in _KINDS if outcome not in dict(self._told(e)[seen[e] :])], [])
+        expect(
+            lambda: [
+                kind for kind in _KINDS if outcome not in dict(self._told(kind)[seen[kind] :])
+            ],
+            [],
+        )
 
     def prepare(self) -> None:
         """A restore loses the transactions that begin after its backup, so the tellers pause."""
         if self.site.next_fault == "restore":
             self._idle.touch()
             self._until_each("idle")
-            expect(lambda: [e for e in self._unfinished() if e["state"] == "open"], [])
+            expect(
+                lambda: [
+                    transaction
+                    for transaction in self._unfinished()
+                    if transaction["state"] == "open"
+                ],
+                [],
+            )
             # This lock keeps a saga between its two steps until the database crashes.
             blocker = self._databases["python"][1].connect(autocommit=False)
             self.site.stack.callback(blocker.close)

@@ -262,7 +262,9 @@ class StockSite:
                 service.next_change(0.5)
             listed = service.instances
             if not any(instance.available for instance in listed):
-                is_down = application.name == "eureka" and Status.DOWN in {e.status for e in listed}
+                is_down = application.name == "eureka" and Status.DOWN in {
+                    instance.status for instance in listed
+                }
                 kind = "reported_down" if is_down else "unlisted"
                 self.watches[application.name].failures_s[kind].append(time.monotonic())
 

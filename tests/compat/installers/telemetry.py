@@ -57,7 +57,9 @@ _, _GO_OF_PAGE, _NODE_OF_PAGE = re.findall(
 
 
 def _copying(artifacts: tuple[str, ...], goal: str = "dependency:copy") -> tuple[str, str]:
-    copies = (f"mvn -q -B {goal} -Dartifact={e} -DoutputDirectory=." for e in artifacts)
+    copies = (
+        f"mvn -q -B {goal} -Dartifact={artifact} -DoutputDirectory=." for artifact in artifacts
+    )
     return "mvn", " && ".join(copies)
 
 
@@ -100,8 +102,10 @@ _COMMANDS = {
     ),
     "skywalking-python": (
         "micromamba",
-        "micromamba create -q -y -p ./env --override-channels -c conda-forge python=3.14"
-        f" && env/bin/python -m venv . && bin/pip install -q {_SKYWALKING_PYTHON}",
+        (
+            "micromamba create -q -y -p ./env --override-channels -c conda-forge python=3.14"
+            f" && env/bin/python -m venv . && bin/pip install -q {_SKYWALKING_PYTHON}"
+        ),
     ),
 }
 """The tool that each installation needs, and its command."""

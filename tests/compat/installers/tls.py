@@ -17,7 +17,10 @@ SOURCES, BUILT = Path(__file__).parents[1] / "tls", INSTALLED / "tls"
 NACOS = ("1.1.4", "1.4.2", "2.2.1", "2.5.1", "3.2.1", "3.3.1")
 _LIBRARY = "-f library.xml -Dgroup={} -Dartifact={} -Drelease={}"
 _OPTIONS = {
-    **{f"nacos-{e}": _LIBRARY.format("com.alibaba.nacos", "nacos-client", e) for e in NACOS},
+    **{
+        f"nacos-{version}": _LIBRARY.format("com.alibaba.nacos", "nacos-client", version)
+        for version in NACOS
+    },
     "zookeeper": _LIBRARY.format("org.apache.zookeeper", "zookeeper", "3.9.3"),
     "boot3": RELEASES["boot3"],
     "boot4": RELEASES["boot4"],

@@ -69,7 +69,9 @@ class Trial:
     async def at_once(self, calls: int, delay_s: float | None = None) -> list[int]:
         if delay_s is not None:
             self.script, self.peak = lambda *_: (200, delay_s), 0
-        return [e.status for e in await asyncio.gather(*(self.call() for _ in range(calls)))]
+        return [
+            reply.status for reply in await asyncio.gather(*(self.call() for _ in range(calls)))
+        ]
 
     async def steadily(self, seconds: int) -> list[Reply]:
         """Make 20 calls a second."""
@@ -96,7 +98,9 @@ class Trial:
         return max(gaps) / 20 if max(gaps) > 24 else 0
 
     async def receive(self, instance: str, call: str, peer: object) -> int:
-        status, delay_s = self.script(instance, sum(e.instance == instance for e in self.arrivals))
+        status, delay_s = self.script(
+            instance, sum(arrival.instance == instance for arrival in self.arrivals)
+        )
         self.arrivals.append(Arrival(instance, call, peer, time.monotonic()))
         self.peers.add(peer)
         self.running += 1

@@ -146,7 +146,9 @@ def _java(stage: Stage, library: str, *arguments: str) -> tuple[int, Callable[[]
     )
     with zipfile.ZipFile(INSTALLED / f"java/{library}/target/{library}.jar") as jar:
         wanted = (
-            e for e in jar.namelist() if not any(x in e for x in ("sentinel-transport", "logback"))
+            name
+            for name in jar.namelist()
+            if not any(x in name for x in ("sentinel-transport", "logback"))
         )
         jar.extractall(folder, wanted)
     path, port = f"{folder}:{folder}/BOOT-INF/lib/*", free_port()

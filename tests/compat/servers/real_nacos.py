@@ -150,7 +150,9 @@ def _free_ports() -> int:
     """Return a port whose neighbours for Raft and gRPC, which Nacos derives, are free as well."""
     # A random one, because servers that start together have not bound their neighbours yet.
     ports = (free_port(20) + 1 + secrets.randbelow(18) for _ in range(20))
-    return next(e for e in ports if all(is_unused(e + step) for step in (-1000, 1000, 1001)))
+    return next(
+        port for port in ports if all(is_unused(port + step) for step in (-1000, 1000, 1001))
+    )
 
 
 def _log_in(http: httpx.Client, users: str) -> None:

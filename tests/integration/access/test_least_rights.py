@@ -58,7 +58,9 @@ def test_a_secret_for_kubernetes_holds_a_working_token(site: GuardedPorts) -> No
         assert (bool(refused.returncode), "--kubernetes" in refused.stderr) == (True, True)
     assert stored(site) == before
     done = run_forked("access", "grant", "pod", "--calls=a", "--kubernetes=pod", env=site.env)
-    (token,) = (base64.b64decode(e).decode() for e in json.loads(done.stdout)["data"].values())
+    (token,) = (
+        base64.b64decode(value).decode() for value in json.loads(done.stdout)["data"].values()
+    )
     assert (token in done.stderr, "SS_GOVERN_TLS" in done.stderr) == (False, False)
     with ssgovern.blocking.connect(site.node.address, token=token, timeout=60) as registry:
         assert not registry.get("a")
@@ -73,7 +75,7 @@ def test_a_saga_runs_with_the_granted_rights(site: GuardedPorts) -> None:
         for needs in (("trip", "--calls=seats"), ("seats",))
     )
     trip, seats = (
-        ssgovern.blocking.connect(site.node.address, token=e, timeout=60) for e in tokens
+        ssgovern.blocking.connect(site.node.address, token=token, timeout=60) for token in tokens
     )
     ran: list[object] = []
     with trip, seats:

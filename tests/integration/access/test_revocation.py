@@ -276,7 +276,8 @@ CASES: dict[str, Case] = {
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(e, marks=pytest.mark.long) if e == "sender" else e for e in CASES]
+    "name",
+    [pytest.param(case, marks=pytest.mark.long) if case == "sender" else case for case in CASES],
 )
 def test_a_revoked_token_ends_its_connection(site: GuardedPorts, name: str) -> None:
     """The client does nothing, and its connection, long poll or stream still ends."""

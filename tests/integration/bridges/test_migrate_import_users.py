@@ -51,12 +51,14 @@ def test_an_import_is_whole_or_nothing_and_every_node_follows_the_move(tmp_path:
 
         cluster.stop_issuing()
         wait_until(
-            lambda: all(cluster.log_in(e, "nacos", "nacos")[:4] == "sst." for e in cluster.ports)
+            lambda: all(
+                cluster.log_in(port, "nacos", "nacos")[:4] == "sst." for port in cluster.ports
+            )
         )
         ticket = cluster.log_in(cluster.ports[0], "nacos", "nacos")
-        assert {cluster.status(e, token) for e in cluster.ports for token in (held, ticket)} == {
-            200
-        }
+        assert {
+            cluster.status(port, token) for port in cluster.ports for token in (held, ticket)
+        } == {200}
         shown = done.stdout + cluster.run("audit", "--json").stdout + cluster.said()
         assert not any(secret in shown for secret in (WRITTEN_KEY, SECRET.hex(), "$2a$"))
     stored = (path for path in (tmp_path / "cluster").rglob("*") if path.is_file())

@@ -95,7 +95,9 @@ class LinkedCluster:
             own += [("default", item, ["config-publish", *ITEMS]) for item in items]
             await access.set_role("link", own)
             grants = [("default", name, ["read"]) for name in names]
-            await access.set_role("export", [*grants, *(("default", e, ITEMS) for e in items)])
+            await access.set_role(
+                "export", [*grants, *(("default", item, ITEMS) for item in items)]
+            )
             for role in ("link", "export"):
                 (self.root / role).write_text((await access.create_token(roles=[role])).token)
 

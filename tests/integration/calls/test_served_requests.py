@@ -175,7 +175,9 @@ def test_a_websocket_fails_only_by_the_servers_fault(
         await websocket.close(int(ending))
 
     second = "disconnect" if ending == "dropped" else "receive"
-    events = [{"type": f"websocket.{e}", "text": "", "code": 1006} for e in (second, "connect")]
+    events = [
+        {"type": f"websocket.{kind}", "text": "", "code": 1006} for kind in (second, "connect")
+    ]
 
     async def receive() -> Any:
         return events.pop()

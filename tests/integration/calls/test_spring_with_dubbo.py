@@ -79,7 +79,10 @@ def test_a_drain_names_the_other_port_and_its_commands_work(
 
     def disabled() -> set[str]:
         return {
-            e.id for g in _GROUPS for e in place.registry.get(service, group=g) if not e.enabled
+            instance.id
+            for g in _GROUPS
+            for instance in place.registry.get(service, group=g)
+            if not instance.enabled
         }
 
     disabling, enabling = suggested_by(f"drain {service} 10.0.0.1:80 -n dev")

@@ -64,7 +64,9 @@ def check_links(story: str) -> None:
         def edges() -> dict[str, dict]:
             found = http.get(topology.replace("/telemetry", "/api/v1/telemetry/topology")).json()
             return {
-                f"{e['caller']}>{e['callee']}": e for e in found.get("edges", ()) if e["caller"]
+                f"{edge['caller']}>{edge['callee']}": edge
+                for edge in found.get("edges", ())
+                if edge["caller"]
             }
 
         calls = {"web>catalog", "web>recommendations", "web>orders", "recommendations>catalog"}

@@ -77,7 +77,7 @@ def test_a_webhook_hears_of_a_killed_collector_a_missed_backup_and_a_killed_cont
         cluster.nodes[first].start()
         until_heard("node-away", "resolved", first)
         assert {change for change, _ in heard("collector")} == {"firing"}
-        assert f"DEGRADED: node {first} is away" in str([e.document for e in hook.posts])
+        assert f"DEGRADED: node {first} is away" in str([post.document for post in hook.posts])
         assert "ops accepted the message from node" in run("alarms", "test", "ops")
     for node in cluster.nodes.values():
         assert "Traceback" not in node.said()

@@ -21,7 +21,11 @@ from ssgovern.server.node.tls.certificates import issue, make_ca
 
 
 def checks_of(done: subprocess.CompletedProcess[str]) -> list[str]:
-    return [e["check"] for e in json.loads(done.stdout)["findings"] if e["level"] != "advice"]
+    return [
+        finding["check"]
+        for finding in json.loads(done.stdout)["findings"]
+        if finding["level"] != "advice"
+    ]
 
 
 def key_file(path: Path, *keys: str) -> str:

@@ -83,7 +83,9 @@ def test_receivers_hear_of_a_full_disk_and_of_a_past_outage(
         return "\n".join(post.document["text"] for post in hook.posts)
 
     wait_until(
-        lambda: all((e.data_dir / "last-controller").stat().st_size for e in cluster.nodes.values())
+        lambda: all(
+            (node.data_dir / "last-controller").stat().st_size for node in cluster.nodes.values()
+        )
     )
     cluster.kill()
     time.sleep(16)

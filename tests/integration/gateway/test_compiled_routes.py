@@ -386,7 +386,9 @@ def test_grpc_passes_through_and_is_retried_only_as_a_post(proxy: Proxied) -> No
     with ExitStack() as stack:
         stack.callback(good.stop)
         stack.callback(bad.stop)
-        proxy.load(rules, [instance_of(e, metadata={"protocol": "grpc"}) for e in (good, bad)])
+        proxy.load(
+            rules, [instance_of(callee, metadata={"protocol": "grpc"}) for callee in (good, bad)]
+        )
         channel = stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{proxy.port}"))
 
         def codes(method: str) -> set[str]:

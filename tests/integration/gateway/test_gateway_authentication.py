@@ -97,7 +97,10 @@ def test_a_key_names_its_consumer_and_goes_no_further(gateway: Gateway) -> None:
     assert line["entry"] == "gateway.entry#%E8%AE%A2%E5%8D%95"
 
     gateway.load(entries + consumers(bob="secret-b"))
-    assert [gateway.status("/all/", {"x-api-key": f"secret-{e}"}) for e in "ab"] == [401, 200]
+    assert [gateway.status("/all/", {"x-api-key": f"secret-{letter}"}) for letter in "ab"] == [
+        401,
+        200,
+    ]
 
 
 def test_a_token_must_be_signed_current_and_meant_for_the_entry(gateway: Gateway) -> None:
@@ -249,7 +252,10 @@ def test_a_service_that_is_asked_decides(gateway: Gateway) -> None:
     gateway.received.clear()
     refusal = gateway.call("/a", {"x-verdict": "302"})
     assert (refusal.status, refusal.headers["location"], refusal.body) == (302, "/login", b"no")
-    assert [gateway.status("/a", {"x-verdict": e}) for e in ("403", "500")] == [403, 503]
+    assert [gateway.status("/a", {"x-verdict": verdict}) for verdict in ("403", "500")] == [
+        403,
+        503,
+    ]
     assert [gateway.status(url_path, sent) for url_path in ("/away", "/unknown")] == [503, 503]
     assert set(gateway.received) == {"/check"}
 

@@ -24,7 +24,10 @@ rules:
 def test_one_service_s_rule_leaves_the_other_services_alone() -> None:
     """The gateway starts and obeys the other rules, and names each excessive one."""
     with running_site() as site:
-        entries = [f"{{match: {{path: /{e}}}, forward: {e}}}" for e in ("fine", *_EXCESSIVE)]
+        entries = [
+            f"{{match: {{path: /{service}}}, forward: {service}}}"
+            for service in ("fine", *_EXCESSIVE)
+        ]
         site.apply(
             f"{{kind: entry, service: gateway, rules: [{', '.join(entries)}]}}",
             *(f"{{service: {name}, {text}}}" for name, text in _EXCESSIVE.items()),

@@ -119,7 +119,9 @@ def test_envoy_outlives_its_agent_and_the_nodes(stack: ExitStack) -> None:
     gateway = start_gateway(site, "gateway", port := free_port()).says("serves")
     pid = gateway.envoy_pid
     # Three topics, and three marks that say that no other rules exist.
-    wait_until(lambda: sum(len([*site.path.glob(f"*/*/*.{e}")]) for e in ("list", "whole")) == 6)
+    wait_until(
+        lambda: sum(len([*site.path.glob(f"*/*/*.{suffix}")]) for suffix in ("list", "whole")) == 6
+    )
     assert "another agent" in site.run(f"gateway --port {port}", code=2)
     with Traffic(port) as traffic:
         gateway.end(signal.SIGKILL)
@@ -192,7 +194,9 @@ def test_the_next_gateway_serves_while_the_old_one_gives_its_grace(stack: ExitSt
     site.apply(f"{{kind: entry, service: gateway, rules: {rules}}}")
     command = ("gateway", "--port", port := free_port(), "--concurrency", 1, "--grace", 600)
     old = site.start(*command).says("serves")
-    wait_until(lambda: sum(len([*site.path.glob(f"*/*/*.{e}")]) for e in ("list", "whole")) == 5)
+    wait_until(
+        lambda: sum(len([*site.path.glob(f"*/*/*.{suffix}")]) for suffix in ("list", "whole")) == 5
+    )
     with ThreadPoolExecutor() as threads:
         answer = threads.submit(get, port)
         stack.callback(callee.go.set)

@@ -60,7 +60,9 @@ def test_the_log_is_the_same_either_way(gateway: Gateway, path: str, status: int
 
     def logged() -> list[tuple[str, str, int]]:
         lines = (part for part in gateway.log.read_text().split("\n")[:-1] if f"log{path}" in part)
-        return [(e["entry"], e["path"], e["status"]) for e in map(json.loads, lines)]
+        return [
+            (record["entry"], record["path"], record["status"]) for record in map(json.loads, lines)
+        ]
 
     gateway.load(ENTRIES)
     for more in ({}, SCRIPTED):

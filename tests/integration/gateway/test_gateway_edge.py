@@ -215,7 +215,9 @@ def test_only_a_named_balancer_may_speak_the_proxy_protocol(
         assert seen["x-real-ip"] == seen["x-forwarded-for"]
         return seen["x-forwarded-for"], seen["x-forwarded-proto"]
 
-    hosts = b"".join(socket.inet_pton(socket.AF_INET6, e) for e in ("2001:db8::7", "2001:db8::1"))
+    hosts = b"".join(
+        socket.inet_pton(socket.AF_INET6, address) for address in ("2001:db8::7", "2001:db8::1")
+    )
     version_2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x21\0\x24" + hosts + struct.pack("!HH", 50000, 443)
     tls = ssl.create_default_context(cafile=papers.ca)
     assert client(gateway.port, _version_1("192.0.2.7")) == ("192.0.2.7", "http")

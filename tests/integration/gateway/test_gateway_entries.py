@@ -177,11 +177,14 @@ def test_redirects_and_cookies_get_the_client_s_prefix_back(gateway: Gateway) ->
         ("/app/a", "http://shop/login", "http://shop/app/login"),
         ("/app/a", "https://shop?a", "https://shop/app/?a"),
         ("/app/a", "/apple", "/app/apple"),
-        *(("/app/a", e, e) for e in ("/app/b", "b", "?b", "//b.test/a", "https://b.test/a")),
+        *(
+            ("/app/a", location, location)
+            for location in ("/app/b", "b", "?b", "//b.test/a", "https://b.test/a")
+        ),
         ("/old/a", "/login", "/login"),
         ("/a", "https://inner/v1/b", "/b"),
         ("/a", "/v1//b.test", "/b.test"),
-        *(("/a", e, e) for e in ("/v10", "https://inner/v2")),
+        *(("/a", location, location) for location in ("/v10", "https://inner/v2")),
     ):
         assert answer(path, location)["location"] == wanted, location
     cookies = "a=1; Path=/|b=2; path=/x; Secure|c=Path=/|__Host-d=4; Path=/|e=5; Path=/app"
@@ -277,7 +280,9 @@ def test_cors_is_answered_before_authentication(gateway: Gateway) -> None:
     origin = {"origin": "https://app.example.com"}
     asked = {"access-control-request-method": "PUT", "access-control-request-headers": "x-api-key"}
     reply = gateway.call("/a", origin | asked, "OPTIONS")
-    allowed = [reply.headers[f"access-control-allow-{e}"] for e in ("origin", "methods", "headers")]
+    allowed = [
+        reply.headers[f"access-control-allow-{name}"] for name in ("origin", "methods", "headers")
+    ]
     assert (reply.status, allowed) == (200, [origin["origin"], "PUT", "x-api-key"])
     reply = gateway.call("/a", origin, "PUT")
     assert (reply.status, reply.headers["access-control-allow-origin"]) == (401, origin["origin"])

@@ -45,7 +45,9 @@ def gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
 def ports(gateway: Gateway) -> list[int]:
     """Give `old` and `new` the versions v0 and v1, and return these four instances' ports."""
     ports = [gateway.served_port, *gateway.spare_ports]
-    members = [Instance(str(e), "127.0.0.1", e, version=f"v{n % 2}") for n, e in enumerate(ports)]
+    members = [
+        Instance(str(port), "127.0.0.1", port, version=f"v{n % 2}") for n, port in enumerate(ports)
+    ]
     gateway.instances = {"old": members[:2], "new": members[2:]}
     return ports
 
@@ -54,7 +56,7 @@ def test_weights_are_independent_of_each_service_split(gateway: Gateway, ports: 
     """With Envoy's one random number for both, `old` would only get v0."""
     split = "[{split: [{to: {version: v0}, weight: 1}, {to: {version: v1}, weight: 1}]}]"
     routes = "".join(
-        f"\n---\n{{kind: route, service: {e}, rules: {split}}}" for e in ("old", "new")
+        f"\n---\n{{kind: route, service: {service}, rules: {split}}}" for service in ("old", "new")
     )
     sides = "[{to: old, weight: 3}, {to: unknown, weight: 0}, {to: new, weight: 1}]"
     documents = documents_of(f"{HEAD}- {{forward: {sides}, strip: /a}}{routes}")

@@ -67,7 +67,7 @@ def draw_entry(rng: Random, number: int) -> dict[str, Any]:
 
 def spelled(rng: Random, text: str, *, is_query: bool = True) -> str:
     chosen = rng.choice([quote(text, ""), quote(text, "[]@|^"), *[quote_plus(text)] * is_query])
-    return re.sub("%..", lambda e: e[0].lower(), chosen) if rng.random() < 0.4 else chosen
+    return re.sub("%..", lambda match: match[0].lower(), chosen) if rng.random() < 0.4 else chosen
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -86,7 +86,7 @@ def test_generated_entries_match_as_explain_says(gateway: Gateway, seed: int) ->
         path = "".join(f"/{spelled(rng, segment, is_query=False)}" for segment in segments)
         names = rng.choices([*NAMES, *[*match["query"]][1:] * 8], k=3)
         written = {name: spelled(rng, name) for name in names}
-        query = "".join(f"&{written[e]}={spelled(rng, rng.choice(VALUES))}" for e in names)
+        query = "".join(f"&{written[name]}={spelled(rng, rng.choice(VALUES))}" for name in names)
         cookie = rng.choice(("; ", ";")).join(
             rng.choice(("{}={}", '{}="{}"')).format(name, rng.choice(VALUES))
             for name in rng.choices([*COOKIES, *[*match.get("cookies", ())] * 2], k=3)
@@ -162,7 +162,7 @@ def test_a_host_header_has_its_port(gateway: Gateway, name: str) -> None:
 def test_an_encoded_prefix_is_stripped_in_either_case(gateway: Gateway) -> None:
     """Otherwise the entry would match, and the service would receive the prefix."""
     gateway.load(f"{HEAD}- {{match: {{path: /订/*}}, forward: orders, strip: /%E8%AE%A2}}")
-    assert {gateway.call(e).seen["path"] for e in ("/%E8%AE%A2/a", "/%e8%ae%a2/a")} == {"/a"}
+    assert {gateway.call(path).seen["path"] for path in ("/%E8%AE%A2/a", "/%e8%ae%a2/a")} == {"/a"}
 
 
 WIDE = "".join(chr(0x4E00 + 2 * n) for n in range(100))

@@ -32,7 +32,12 @@ def test_a_gateway_that_may_accept_a_revoked_key_is_named() -> None:
 
         def token(role: str, *grants: str) -> str:
             run_forked(
-                "access", "roles", "set", role, *(f"--grant={e}" for e in grants), env=site.env
+                "access",
+                "roles",
+                "set",
+                role,
+                *(f"--grant={grant}" for grant in grants),
+                env=site.env,
             )
             return str(json.loads(site.run(f"access tokens create --role {role} --json"))["token"])
 
@@ -56,7 +61,9 @@ def test_a_gateway_that_may_accept_a_revoked_key_is_named() -> None:
         own = token("gateway", "default default/* read", "default default/gateway register")
         team = token("team", "default default/@gateway/* config-read,config-publish")
         site.apply(_ENTRY)
-        keys = {e: json.loads(site.run(f"consumers add {e} --json"))["key"] for e in "abcdefg"}
+        keys = {
+            name: json.loads(site.run(f"consumers add {name} --json"))["key"] for name in "abcdefg"
+        }
         command = "gateway", "--port", port, "--token", own
         gateway = site.start(*command).says("serves")
         site.run(f"consumers remove a --wait --token {team}")

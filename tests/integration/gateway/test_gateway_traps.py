@@ -161,7 +161,7 @@ rules:
             assert "192.0.2.1" not in gateway.call("/shop", proxied).seen.values()
         of_proxy, *of_keys = warnings(gateway)
     assert "--trusted-proxies" in of_proxy
-    assert sorted(('用户 "a' in e, "cookie:id" in e) for e in of_keys) == [
+    assert sorted(('用户 "a' in key, "cookie:id" in key) for key in of_keys) == [
         (False, True),
         (True, False),
     ]

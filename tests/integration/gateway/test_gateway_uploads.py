@@ -100,7 +100,9 @@ def _begin_http2(client: socket.socket, size: int) -> h2.connection.H2Connection
         while peer.local_flow_control_window(1) < PIECE:
             received = client.recv(PIECE)
             assert received
-            if any(isinstance(e, h2.events.StreamReset) for e in peer.receive_data(received)):
+            if any(
+                isinstance(event, h2.events.StreamReset) for event in peer.receive_data(received)
+            ):
                 return peer
         peer.send_data(1, bytes(PIECE))
         client.sendall(peer.data_to_send())
@@ -116,7 +118,9 @@ def test_a_held_body_with_trailers_arrives_once(gateway: Gateway) -> None:
         client.sendall(peer.data_to_send())
         while not body.endswith(b"}") and (received := client.recv(PIECE)):
             events = peer.receive_data(received)
-            body += b"".join(e.data for e in events if isinstance(e, h2.events.DataReceived))
+            body += b"".join(
+                event.data for event in events if isinstance(event, h2.events.DataReceived)
+            )
     assert json.loads(body)["size"] == 8 * MIB
 
 

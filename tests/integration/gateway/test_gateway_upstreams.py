@@ -174,7 +174,9 @@ def test_a_time_out_ends_only_the_requests_of_its_own_entry() -> None:
         url, port = f"http://127.0.0.1:{slow.getsockname()[1]}", free_port()
         site.start("gateway", "--port", port, "--concurrency", 1).says("serves")
         with echoing(site.path) as plain, ThreadPoolExecutor() as pool:
-            sides = ", ".join(f"{{to: 'http://127.0.0.1:{plain}/{e}', weight: 1}}" for e in "ab")
+            sides = ", ".join(
+                f"{{to: 'http://127.0.0.1:{plain}/{letter}', weight: 1}}" for letter in "ab"
+            )
             site.apply(f"""{HEAD}
 - {{match: {{path: /short}}, forward: '{url}', timeout: 50ms}}
 - {{match: {{path: /long}}, forward: '{url}'}}

@@ -281,9 +281,11 @@ def test_each_rule_shows_the_calls_that_it_passed_and_refused(shop: Shop) -> Non
         return f"{{kind: {kind}, service: {service}, rules: [{', '.join(rules)}]}}"
 
     def counts() -> dict[str, Any]:
-        found = [e for e in shop.watched.get("rules")["counts"] if e["service"] != "orders"]
-        assert {(e["counted_by"], e["source"]) for e in found} <= {("gateway", "proxy")}
-        return {e["rule"].partition("#")[2]: tuple(e["points"][0][1:3]) for e in found}
+        found = [
+            count for count in shop.watched.get("rules")["counts"] if count["service"] != "orders"
+        ]
+        assert {(row["counted_by"], row["source"]) for row in found} <= {("gateway", "proxy")}
+        return {row["rule"].partition("#")[2]: tuple(row["points"][0][1:3]) for row in found}
 
     callee = HttpCallee("ruled", 200)
     with ExitStack() as stack:

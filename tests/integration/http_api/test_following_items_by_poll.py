@@ -40,7 +40,9 @@ class Program:
         )
 
     def poll(self, wait: str = "30s") -> dict[str, Any]:
-        changed = {e["name"]: e for e in self.send(wait).raise_for_status().json()["items"]}
+        changed = {
+            item["name"]: item for item in self.send(wait).raise_for_status().json()["items"]
+        }
         self.known |= changed
         return changed
 

@@ -31,13 +31,15 @@ def installed_by(extra: str) -> set[str]:
         extras = wanted.extras
         if (name := canonicalize_name(wanted.name)) == "ss-govern":
             waiting += [
-                requirement for e in extras for requirement in PROJECT["optional-dependencies"][e]
+                requirement
+                for extra in extras
+                for requirement in PROJECT["optional-dependencies"][extra]
             ]
         elif name not in found:
             found.add(name)
             for requirement in metadata.requires(name) or ():
                 marker = Requirement(requirement).marker
-                if not marker or any(marker.evaluate({"extra": e}) for e in ("", *extras)):
+                if not marker or any(marker.evaluate({"extra": extra}) for extra in ("", *extras)):
                     waiting.append(requirement)
     return found | {"ss-govern"}
 

@@ -80,7 +80,9 @@ def test_nor_does_the_collector_that_a_node_starts(loaded: Loaded, tmp_path: Pat
         wait_until(lambda: "collecting" in node.said(), node.said)
     finally:
         node.kill(signal.SIGTERM)
-    assert [e for e in loaded("ssgovern.collector.process") if e.startswith(OF_A_NODE)] == []
+    assert [
+        module for module in loaded("ssgovern.collector.process") if module.startswith(OF_A_NODE)
+    ] == []
     assert "ssgovern.server.node.shards.host" in loaded("ssgovern.server.node.node")
 
 

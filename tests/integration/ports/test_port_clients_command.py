@@ -36,7 +36,10 @@ def test_the_clients_of_all_nodes_are_joined(tmp_path: Path) -> None:
         asyncio.run(beat())
         done = run_forked("clients", "-s", cluster.nodes[1].address)
         rows = [line.split() for line in done.stdout.splitlines()[1:]]
-        assert (done.returncode, [e[1] for e in rows]) == (0, ["all", "only-1", "only-2", "only-3"])
+        assert (done.returncode, [row[1] for row in rows]) == (
+            0,
+            ["all", "only-1", "only-2", "only-3"],
+        )
         assert "no login, no TLS" in done.stdout
         cluster.nodes[3].kill(signal.SIGKILL)
         done = run_forked("clients", "ONLY", "--json", "-s", cluster.nodes[1].address)

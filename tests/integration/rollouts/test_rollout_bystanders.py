@@ -117,7 +117,12 @@ def test_a_eureka_service_is_rolled_out_by_the_version_in_its_metadata(place: Pl
     place.run("rollout start legacy --to v2")
     assert place.rollout("legacy")["old_versions"] == ["v1"]
     place.run("rollout abort legacy")
-    wait_until(lambda: [e.port for e in place.registry.get("legacy") if not e.enabled] == [2])
+    wait_until(
+        lambda: (
+            [instance.port for instance in place.registry.get("legacy") if not instance.enabled]
+            == [2]
+        )
+    )
 
 
 def test_a_dubbo_application_is_rolled_out_by_its_application_version(place: Place) -> None:
@@ -128,7 +133,12 @@ def test_a_dubbo_application_is_rolled_out_by_its_application_version(place: Pla
     place.run("rollout start greeter --to v2")
     assert place.rollout("greeter")["old_versions"] == ["v1"]
     place.run("rollout abort greeter")
-    wait_until(lambda: [e.port for e in place.registry.get("greeter") if not e.enabled] == [2])
+    wait_until(
+        lambda: (
+            [instance.port for instance in place.registry.get("greeter") if not instance.enabled]
+            == [2]
+        )
+    )
 
 
 @pytest.mark.parametrize(("other", "ports"), [("DUBBO_GROUP", [2, 12]), ("other-team", [2])])
@@ -146,7 +156,12 @@ def test_a_rollback_disables_dubbo_in_a_group_of_its_own(
     place.run(f"rollout abort {service} -g shop")
     rollout = partial(place.rollout, service, "shop")
     wait_until(lambda: rollout()["state"] == "rolled-back", rollout, 120)
-    assert [e.port for group in ("shop", other) for e in get(group=group) if not e.enabled] == ports
+    assert [
+        instance.port
+        for group in ("shop", other)
+        for instance in get(group=group)
+        if not instance.enabled
+    ] == ports
 
 
 def test_a_split_in_the_way_is_named(place: Place) -> None:

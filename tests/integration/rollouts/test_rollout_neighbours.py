@@ -95,7 +95,7 @@ class Teams:
     def await_calls(self, service: str, calls: int) -> None:
         def is_counted() -> bool:
             listed = json.loads(self.see("/api/v1/telemetry/services")).get("services", ())
-            return any(e["service"] == service and e["calls"] >= calls for e in listed)
+            return any(row["service"] == service and row["calls"] >= calls for row in listed)
 
         wait_until(is_counted, (self.folder / "programs.log").read_text, 200)
 
@@ -111,7 +111,9 @@ def test_a_callers_alarm_and_failures_stop_a_release_and_are_shown_by_rights(tea
     page = "/rollouts/default/default/plans"
 
     def assert_hidden() -> None:
-        commands = (f"rollout {e} --json" for e in ("status plans", "history plans", "list"))
+        commands = (
+            f"rollout {command} --json" for command in ("status plans", "history plans", "list")
+        )
         for where in (api, page, "/rollouts", "changes plans", *commands):
             teams.see(where)  # An administrator's answer must not be reused.
             shown = teams.see(where, teams.owner)
@@ -122,7 +124,11 @@ def test_a_callers_alarm_and_failures_stop_a_release_and_are_shown_by_rights(tea
     assert not run_forked("rules", "apply", "-", env=teams.env, typed=_ALARM).returncode
     for service in ("plans", "plans-caller"):
         teams.start("service", service, "caller-broken", "v1", port := free_port())
-        wait_until(lambda: any(e.available for e in teams.registry.get(service)), str, 120)  # noqa: B023
+        wait_until(
+            lambda name=service: any(instance.available for instance in teams.registry.get(name)),
+            str,
+            120,
+        )
     teams.keep_calling(port)
     teams.await_calls("plans", 50)
     words = (

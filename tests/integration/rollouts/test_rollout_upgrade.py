@@ -113,7 +113,7 @@ def test_a_running_rollout_survives_the_upgrade(site: Upgrade, tmp_path: Path) -
         await site.until(
             OLD,
             "telemetry/services",
-            lambda status: any(e["calls"] >= 40 for e in status["services"]),
+            lambda status: any(row["calls"] >= 40 for row in status["services"]),
         )
         options = *PLAN.split(), "--json", "--exec", shlex.join(site.scale)
         job = site.old_command("rollout", "start", "orders", *options)
@@ -148,7 +148,11 @@ def test_a_running_rollout_survives_the_upgrade(site: Upgrade, tmp_path: Path) -
         printed, _ = await asyncio.to_thread(job.communicate, timeout=WAIT_S)
         ended = json.loads(printed)
         assert (job.returncode, ended["state"], ended["strikes"]) == (0, "done", 0)
-        assert [e["percent"] for e in ended["events"] if e["state"] == "shifting"] == [25, 50, 100]
+        assert [event["percent"] for event in ended["events"] if event["state"] == "shifting"] == [
+            25,
+            50,
+            100,
+        ]
         outcomes, _ = await asyncio.to_thread(caller.communicate, timeout=60)
         assert json.loads(outcomes)["orders"].keys() == {"200"}
 

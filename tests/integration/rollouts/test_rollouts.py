@@ -167,7 +167,9 @@ def ledger_of(service: str) -> Any:
 def driven_with(service: str, prefix: str) -> str:
     """Return the name of a service whose rollouts have the same driver as those of `service`."""
     names = (f"{prefix}-{number}" for number in itertools.count())
-    return next(e for e in names if shard_of(*ledger_of(e)) == shard_of(*ledger_of(service)))
+    return next(
+        name for name in names if shard_of(*ledger_of(name)) == shard_of(*ledger_of(service))
+    )
 
 
 def objecting_to(text: str) -> type[Any]:
@@ -322,7 +324,9 @@ def test_a_good_version_is_promoted_without_a_failed_call(shop: Shop) -> None:
     assert "rollout 1 to v2: promoted" in said
     assert "cannot rule out that v2 fails up to" in said
     until(lambda: shop.rollout("good").get("is_tidy"))
-    assert [(e["version"], e["enabled"]) for e in shop.instances("good")] == [("v2", True)]
+    assert [(instance["version"], instance["enabled"]) for instance in shop.instances("good")] == [
+        ("v2", True)
+    ]
     assert shop.rollout("good")["kept_out"] == ["v1"]
     # The others are judged on this caller's calls too, and an ejected instance gets few of them.
     for service in shop.waiting:

@@ -101,7 +101,9 @@ class Interfaces:
         return done.stderr if code else done.stdout
 
     def files(self, *, only_rules: bool = False) -> Path:
-        for mistake in (e for e in MISTAKES.values() if not (only_rules and e.name)):
+        for mistake in (
+            mistake for mistake in MISTAKES.values() if not (only_rules and mistake.name)
+        ):
             (path := self.folder / mistake.item()).parent.mkdir(exist_ok=True)
             path.write_text(mistake.texts[-1])
         return self.folder
@@ -115,7 +117,11 @@ class Interfaces:
 
 
 def in_json(*answers: str) -> Warned:
-    return {(e["item"], e["code"]) for answer in answers for e in json.loads(answer)["review"]}
+    return {
+        (warning["item"], warning["code"])
+        for answer in answers
+        for warning in json.loads(answer)["review"]
+    }
 
 
 def in_page(item: str, response: httpx.Response) -> Warned:
@@ -151,7 +157,9 @@ def interfaces(node: tuple[NodeProcess, tuple[int, int]], tmp_path: Path) -> Ite
 def test_the_sdk(interfaces: Interfaces) -> None:
     for ask in (interfaces.items.review, lambda *given: interfaces.items.publish(*given).warnings):
         warnings = [
-            e for mistake in MISTAKES.values() for e in ask(mistake.item(), mistake.texts[-1])
+            warning
+            for mistake in MISTAKES.values()
+            for warning in ask(mistake.item(), mistake.texts[-1])
         ]
         assert {(warning.item, warning.code) for warning in warnings} == WANTED
 
@@ -173,7 +181,8 @@ def test_apply(interfaces: Interfaces, noun: str, wanted: Warned, more: tuple[st
 def test_config_publish(interfaces: Interfaces) -> None:
     folder = interfaces.files()
     commands = [
-        ("config", "publish", folder / e.item(), "--as", e.item()) for e in MISTAKES.values()
+        ("config", "publish", folder / mistake.item(), "--as", mistake.item())
+        for mistake in MISTAKES.values()
     ]
     assert "[dubbo-rule]" in interfaces.run(*commands[-1], "--strict", code=1)
     assert ("shop.tag-router", "dubbo-rule") in in_json(interfaces.run(*commands[-1], "--dry-run"))
@@ -220,9 +229,9 @@ def test_the_nacos_port_by_way_of_the_page_and_doctor(interfaces: Interfaces) ->
     findings = json.loads(run_forked("doctor", "-s", interfaces._node.address, "--json").stdout)[
         "findings"
     ]
-    assert {e["check"] for e in findings if f"{interfaces.namespace}/" in e["problem"]} >= {
-        *MISTAKES
-    }
+    assert {
+        finding["check"] for finding in findings if f"{interfaces.namespace}/" in finding["problem"]
+    } >= {*MISTAKES}
 
 
 def test_an_item_that_a_port_has_stored_as_text_gets_its_type_back(interfaces: Interfaces) -> None:
@@ -251,7 +260,9 @@ def test_a_dropped_trial_a_misplaced_item_and_a_stated_intent(interfaces: Interf
     publish("a: 2", audience=ssgovern.Audience(percent=5))
     assert interfaces.items.review("a.yaml", "a: 2") == ()
     assert [warning.code for warning in publish("a: 3").warnings] == ["trial-dropped"]
-    assert [e.code for e in publish("a: 1", group="DEFAULT_GROUP").warnings] == ["nacos-group"]
+    assert [warning.code for warning in publish("a: 1", group="DEFAULT_GROUP").warnings] == [
+        "nacos-group"
+    ]
     meant = rule("entry", "g4", "forward: mixed, note: mixed-protocols")
     assert interfaces.items.review(meant.item(), meant.texts[-1]) == ()
 

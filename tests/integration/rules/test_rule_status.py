@@ -80,7 +80,9 @@ def test_a_limit_is_enforced_only_by_the_instances_that_refuse_calls(site: Site)
     assert "not enforced" in site.run(applying)
     assert "mail.limit#all: not enforced" in site.run("rules explain --to mail")
     advice = json.loads(site.run("doctor --json"))["findings"]
-    assert [e["level"] for e in advice if e["check"] == "rule-not-enforced"] == ["advice"]
+    assert [finding["level"] for finding in advice if finding["check"] == "rule-not-enforced"] == [
+        "advice"
+    ]
 
     with ExitStack() as stack:
         started = [
@@ -93,8 +95,13 @@ def test_a_limit_is_enforced_only_by_the_instances_that_refuse_calls(site: Site)
         wait_until(lambda: len(status_of(site, "mail", "limit")["enforcing"]) == 2)
         found = status_of(site, "mail", "limit")
         assert found["status"] == "partly-enforced"
-        assert {e.split(" at ")[0] for e in found["enforcing"]} == {"mail", "mail (proxy)"}
-        assert [e["processes"] for e in found["shortfalls"]] == [[f"mail at 127.0.0.1:{plain}"]]
+        assert {client.split(" at ")[0] for client in found["enforcing"]} == {
+            "mail",
+            "mail (proxy)",
+        }
+        assert [shortfall["processes"] for shortfall in found["shortfalls"]] == [
+            [f"mail at 127.0.0.1:{plain}"]
+        ]
         assert [admitted(port) for port in (plain, sdk, inbound)] == [5, 2, 2]
 
         unguarded.end()

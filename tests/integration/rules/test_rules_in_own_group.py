@@ -68,7 +68,11 @@ def test_reads_find_the_only_group_and_writes_name_it(tmp_path: Path) -> None:
             assert "pass -g shop" in await run(served, write, 1)
         assert "name b or c" in await run(served, "drain stock 127.0.0.1:2 -g shop", None)
         await run(served, "drain stock 127.0.0.1:1 -g shop")
-        assert {e.id for e in await registry.get("stock", group="shop") if e.enabled} == {"b", "c"}
+        assert {
+            instance.id
+            for instance in await registry.get("stock", group="shop")
+            if instance.enabled
+        } == {"b", "c"}
         await registry.register("stock", group="other", host="127.0.0.1", port=3)
         assert "pass -g other or -g shop" in await run(served, "get stock", 1)
 

@@ -44,7 +44,12 @@ def test_the_node_serves_while_all_its_other_folders_hang(tmp_path: Path) -> Non
     named = (*files, "backup-dir", "log-dir")
     flags = "--backup-interval-s=1 --backup-free-bytes=0 --log-style=files --cluster-copies=1"
     cluster = Cluster(
-        tmp_path, 1, 0, *flags.split(), *papers.arguments(), *(f"--{e}={mount / e}" for e in named)
+        tmp_path,
+        1,
+        0,
+        *flags.split(),
+        *papers.arguments(),
+        *(f"--{option}={mount / option}" for option in named),
     )
     node = cluster.nodes[1]
     node.launcher = ("env", f"PYTHONPATH={tmp_path}")

@@ -67,7 +67,7 @@ def test_a_partial_backup_fails_and_is_recorded_only_if_accepted(tmp_path: Path)
         return run_forked(*words, *shown, cwd=tmp_path)
 
     def token_with(*roles: str) -> str:
-        created = run("access", "tokens", "create", *(f"--role={e}" for e in roles), "--json")
+        created = run("access", "tokens", "create", *(f"--role={role}" for role in roles), "--json")
         return str(json.loads(created.stdout)["token"])
 
     async def begin_a_transaction() -> None:

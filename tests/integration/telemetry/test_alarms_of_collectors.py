@@ -118,7 +118,10 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
 
         def history() -> list[tuple[str, str, list[str]]]:
             events = get("alarms/history")["events"][::-1]
-            return [(e["name"], e["change"], [m["status"] for m in e["messages"]]) for e in events]
+            return [
+                (event["name"], event["change"], [m["status"] for m in event["messages"]])
+                for event in events
+            ]
 
         def switches() -> str:
             return str(http.get("namespaces/prod/services/default/tips/rules").json()["documents"])
@@ -140,8 +143,14 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         assert switches().count("on: true") == 2
 
         first = get("alarms")["evaluator"]
-        [state] = [e for e in get("telemetry/status")["collectors"] if e["id"] == first]
-        [victim] = [e for e in collectors if state["http_address"].endswith(f":{e.port}")]
+        [state] = [
+            collector
+            for collector in get("telemetry/status")["collectors"]
+            if collector["id"] == first
+        ]
+        [victim] = [
+            process for process in collectors if state["http_address"].endswith(f":{process.port}")
+        ]
         victim.kill()
         answer = publish(f"kind: alarm\nservice: orders\nrules: [{ERRORS}, {SLOW}]")
         assert [remark["code"] for remark in answer["review"]] == [

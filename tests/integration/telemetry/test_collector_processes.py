@@ -128,7 +128,7 @@ def test_processes_share_an_address_and_keep_their_history(
     assert collector.kill(signal.SIGTERM) == 0
     collector.start(SS_GOVERN_TELEMETRY_PROCESSES="2")
     states = node.collectors(2)
-    assert [(e["id"], e["http_address"], e["budget_bytes"]) for e in states] == [
+    assert [(state["id"], state["http_address"], state["budget_bytes"]) for state in states] == [
         (alone["id"], f"127.0.0.1:{collector.port + 1}", 1 << 29),
         (f"{alone['id']}.2", f"127.0.0.1:{collector.port + 2}", 1 << 29),
     ]
@@ -242,7 +242,11 @@ def test_a_nodes_processes_use_its_certificate_and_end_with_it(
     assert node.edges() == {("shop", "db"): 2}
     processes = [node.child(), *node.child().children()]
     for process in processes:
-        listening = {e.laddr.port for e in process.net_connections() if e.status == "LISTEN"}
+        listening = {
+            connection.laddr.port
+            for connection in process.net_connections()
+            if connection.status == "LISTEN"
+        }
         assert {port, port + 3, port + 4} < listening
 
     async def prepare() -> list[str]:

@@ -48,7 +48,9 @@ def test_an_alarm_without_data_says_so_when_it_is_published(site: Site, tmp_path
     """An agent samples its JVM but not its machine, and the SDK its machine but no heap."""
     node, collector = site
     for service, name in ("java", "jvm.memory.used"), ("python", "system.filesystem.utilization"):
-        samples = [{"time_ms": now_ms(), "name": e} for e in (name, "process.thread.count")]
+        samples = [
+            {"time_ms": now_ms(), "name": metric} for metric in (name, "process.thread.count")
+        ]
         counted = [calls("", [0.1], now_ms(), is_incoming=True)]
         body = report(service, machine=f"{service}-1", samples=samples, calls=counted)
         assert post_report(node.http, f"http://127.0.0.1:{collector.port}", body) == 200
@@ -59,7 +61,9 @@ def test_an_alarm_without_data_says_so_when_it_is_published(site: Site, tmp_path
         file.write_text(json.dumps({"kind": "alarm", "service": service, "rules": rules}))
         done = run_forked("rules", "apply", str(file), "-s", node.node.address)
         assert done.returncode == 0, done.stderr
-        lines = (e.partition("#")[2] for e in done.stderr.splitlines() if "cannot fire" in e)
+        lines = (
+            line.partition("#")[2] for line in done.stderr.splitlines() if "cannot fire" in line
+        )
         return {line.split()[0]: line for line in lines}
 
     assert warnings("java").keys() == {"disk", "sold"}

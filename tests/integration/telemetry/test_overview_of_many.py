@@ -35,7 +35,10 @@ def test_the_overview_is_never_calm_on_partial_evidence(tmp_path: Path) -> None:
         times_ms = range(now_ms() - 60_000, now_ms() + 180_000, 30_000)
         for caller in "abcd":
             send(
-                caller, calls=[calls(f"s{n}", [0.01] * 9, e) for n in range(700) for e in times_ms]
+                caller,
+                calls=[
+                    calls(f"s{n}", [0.01] * 9, time_ms) for n in range(700) for time_ms in times_ms
+                ],
             )
         send("a", calls=[calls("refunds", [0.01], time_ms, status_class=5) for time_ms in times_ms])
         wanted = "Failing: refunds", r"Calls to all services [\d,.]+"

@@ -196,7 +196,9 @@ def test_sessions_and_events_are_those_of_the_whole_cluster(cluster: Watched) ->
                 assert [node.node_id for node in session.nodes] == [1, 2, 3]
 
                 found = await watcher.events(cluster=True, limit=500)
-                registered = [e.key for e in found.events if e.kind is EventKind.REGISTERED]
+                registered = [
+                    event.key for event in found.events if event.kind is EventKind.REGISTERED
+                ]
                 assert sorted(key.service for key in registered if key) == sorted(names)
                 reasons = [event.reason for event in found.events if event.is_cluster]
                 assert any(reason.startswith("founded cluster") for reason in reasons)
@@ -209,9 +211,9 @@ def test_sessions_and_events_are_those_of_the_whole_cluster(cluster: Watched) ->
                     await shop.update(name, "10.0.0.1:1", weight=7)
                     told = []
                     async with asyncio.timeout(SECONDS_MAX):
-                        while len([e for e in told if e.kind is EventKind.UPDATED]) < 2:
+                        while len([event for event in told if event.kind is EventKind.UPDATED]) < 2:
                             told.append(await anext(feed))
-        weights = [c.after for e in told for c in e.changes]
+        weights = [c.after for event in told for c in event.changes]
         assert weights == ["8", "7"]
         assert any(event.reason.startswith(f"fenced node {KILLED} ") for event in told)
 

@@ -134,7 +134,7 @@ def test_one_trace_leads_through_three_services(shop: Reported) -> None:
     assert lineage(trace, last) == WHOLE_CHAIN
     assert last["version"] == "v1"
     assert last["instance"].startswith(f"127.0.0.1:{shop.ports['stock']}#")
-    assert [(e["body"], e["lane"], e["level"]) for e in trace["logs"]] == [
+    assert [(log["body"], log["lane"], log["level"]) for log in trace["logs"]] == [
         (f"{service} serves /ok", "gray", "warning") for service in CHAIN
     ]
     assert (trace["logs"][2]["span_id"], trace["logs"][2]["instance"]) == (
@@ -147,7 +147,9 @@ def test_unsampled_trouble_is_kept_with_its_relatives(shop: Reported) -> None:
     """A slow or failed hop comes with the request that made the call, and its other calls."""
     trace_id = shop.call("web", "/slow")
     trace = shop.until(f"traces/{trace_id}", lambda found: len(found["spans"]) >= 7)
-    [slow] = [e for e in trace["spans"] if (e["service"], e["route"]) == ("stock", "/slow")]
+    [slow] = [
+        span for span in trace["spans"] if (span["service"], span["route"]) == ("stock", "/slow")
+    ]
     assert lineage(trace, slow) == WHOLE_CHAIN
     shop.until(
         "samples?name=cpython.eventloop.lag&service=stock",
@@ -156,7 +158,9 @@ def test_unsampled_trouble_is_kept_with_its_relatives(shop: Reported) -> None:
 
     trace_id = shop.call("orders", "/fail")
     trace = shop.until(f"traces/{trace_id}", lambda t: len(t["spans"]) >= 4 and len(t["logs"]) >= 4)
-    assert {(e["service"], e["kind"], e["route"], e["failed"]) for e in trace["spans"]} >= {
+    assert {
+        (span["service"], span["kind"], span["route"], span["failed"]) for span in trace["spans"]
+    } >= {
         ("orders", "server", "/fail", False),
         ("orders", "client", "/ok", False),
         ("orders", "client", "/fail", True),
@@ -196,8 +200,8 @@ def test_machines_and_runtimes_are_sampled(shop: Reported) -> None:
         "runtimes",
         lambda found: all(
             any(
-                e["service"] == name and wanted <= {s["name"] for s in e["samples"]}
-                for e in found["runtimes"]
+                runtime["service"] == name and wanted <= {s["name"] for s in runtime["samples"]}
+                for runtime in found["runtimes"]
             )
             for name in CHAIN
         ),
@@ -239,7 +243,7 @@ def test_programs_report_when_they_end(shop: Reported) -> None:
     server.terminate()
     shop.calls("stopped", lambda calls: calls == 2)
     shop.calls("brief", lambda calls: calls == 7)
-    shop.until("topology", lambda found: any(e["caller"] == "job" for e in found["edges"]))
+    shop.until("topology", lambda found: any(edge["caller"] == "job" for edge in found["edges"]))
     [counted] = shop.until("rules", lambda found: found["counts"])["counts"]
     assert (counted["rule"], counted["counted_by"]) == ("stock.limit#jobs", "job")
     assert counted["points"][0][1:3] == [1, 0]
@@ -314,7 +318,10 @@ def test_a_recycled_celery_process_reports(shop: Reported, tmp_path: Path) -> No
     wanted = {("sender", "recycled", 2, 1), ("", "recycled", 1, 1), ("recycled", "redis", 1, 0)}
 
     def edges(found: Any) -> set[tuple[str, str, int, int]]:
-        return {(e["caller"], e["callee"], e["calls"], e["errors"]) for e in found["edges"]}
+        return {
+            (edge["caller"], edge["callee"], edge["calls"], edge["errors"])
+            for edge in found["edges"]
+        }
 
     with subprocess.Popen(
         [sys.executable, "-c", _RECYCLED, parent], cwd=tmp_path, env=environ, start_new_session=True
@@ -327,8 +334,10 @@ def test_a_recycled_celery_process_reports(shop: Reported, tmp_path: Path) -> No
                 ("recycled consumer", "recycled client", False),
                 ("recycled consumer", True),
             }
-            shop.until("logs", lambda f: any("no call was made" in e["body"] for e in f["logs"]))
-            shop.until("logs", lambda f: any("WorkerLostError" in e["body"] for e in f["logs"]))
+            shop.until(
+                "logs", lambda f: any("no call was made" in log["body"] for log in f["logs"])
+            )
+            shop.until("logs", lambda f: any("WorkerLostError" in log["body"] for log in f["logs"]))
         finally:
             # After a process of its pool has died, Celery's own shutdown can wait for a lock.
             os.killpg(worker.pid, signal.SIGKILL)
@@ -350,7 +359,10 @@ def test_opentelemetry_adds_nothing_twice(shop: Reported) -> None:
     assert [log["body"] for log in trace["logs"]] == ["both serves /ok", "stock serves /ok"]
 
     def edges(found: Any) -> set[tuple[str, str, int, bool]]:
-        return {(e["caller"], e["callee"], e["calls"], e["from_spans"]) for e in found["edges"]}
+        return {
+            (edge["caller"], edge["callee"], edge["calls"], edge["from_spans"])
+            for edge in found["edges"]
+        }
 
     wanted = {("", "both", 10, False), ("both", "stock", 10, False)}
     shop.until("topology?around=both&depth=1", lambda found: edges(found) == wanted)

@@ -298,7 +298,9 @@ def test_a_dubbo_application_is_one_deployment(changing: Changing) -> None:
             await asyncio.gather(*(registry.register(f"s{n}", port=1, **place) for n in range(30)))
             for port in range(1, 11):
                 names = (f"providers:com.bank.Api{number}::" for number in range(60))
-                await asyncio.gather(*(registry.register(e, port=port, **place) for e in names))
+                await asyncio.gather(
+                    *(registry.register(name, port=port, **place) for name in names)
+                )
 
     asyncio.run(deploy())
     services = [change["service"] for change in changing.changes(namespace="dubbo")]

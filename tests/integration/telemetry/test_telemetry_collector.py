@@ -271,7 +271,9 @@ def test_tokens_and_tls_guard_both_ways(stack: ExitStack, tmp_path: Path) -> Non
             ssgovern.connect(address, token=made[0], tls=tls) as shop,
         ):
             await impostor.register(COLLECTORS.service, port=free_port(), metadata={"proof": "0"})
-            assert [e.id for e in await find_collectors(shop.capability("telemetry"))] == ["node-1"]
+            assert [
+                collector.id for collector in await find_collectors(shop.capability("telemetry"))
+            ] == ["node-1"]
         return made[0], made[1]
 
     shop, collector_token = asyncio.run(set_up())

@@ -85,7 +85,8 @@ def test_http_clients_are_listed_for_administrators_only(tmp_path: Path) -> None
         await http["consul"].put("/v1/agent/service/register", json={"Name": "stock"}, auth=login)
         await http["spring-config"].get("/<b>web/default", auth=login)
         assert [
-            (e.protocol, e.application, e.user, e.addresses) for e in await groups_of(served)
+            (group.protocol, group.application, group.user, group.addresses)
+            for group in await groups_of(served)
         ] == [
             ("consul", "stock", "ann", ("127.0.0.1",)),
             ("eureka", "billing", "ann", ("127.0.0.1",)),

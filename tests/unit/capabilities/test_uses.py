@@ -35,7 +35,10 @@ def _serving(
 
 async def _users(registry: ssgovern.Registry, topic: ServiceKey) -> list[tuple[str, str]]:
     found = (await applications_of(registry, topic)).subscribers
-    return sorted((e.client_name + "?" * e.is_name_guessed, e.address) for e in found)
+    return sorted(
+        (subscriber.client_name + "?" * subscriber.is_name_guessed, subscriber.address)
+        for subscriber in found
+    )
 
 
 async def _uses(registry: ssgovern.Registry, text: str) -> list[tuple[str, ...]]:

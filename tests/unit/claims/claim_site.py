@@ -121,7 +121,7 @@ class Site:
         got = await self.api.post(f"/do{path}{accepting}", data=form, headers=headers)
         assert got.is_success, got.text
         told = got.json()["told"]
-        is_confirmed = path.startswith("/services/") and not any(e in told for e in _DOUBTS)
+        is_confirmed = path.startswith("/services/") and not any(doubt in told for doubt in _DOUBTS)
         return Claim(is_confirmed, f"{told} {got.json().get('secret', '')}")
 
     @asynccontextmanager

@@ -102,7 +102,9 @@ class MixedService:
     async def by_rules(self) -> Counter[str]:
         """Feign with the starter, which skips Dubbo's ports and then decides as the SDK does."""
         target, shares = await governor_of(self._registry).find(self.name), Counter[str]()
-        target.set_instances(tuple(e for e in target.instances if not is_of_dubbo(e.metadata)))
+        target.set_instances(
+            tuple(instance for instance in target.instances if not is_of_dubbo(instance.metadata))
+        )
         for _ in range(_CALLS):
             call = target.begin(PlainRequest(method="POST", path="/"))
             call.answered(200)
@@ -136,7 +138,10 @@ class MixedService:
 def _sides(
     to: list[tuple[int, str]], providers: list[dict[str, str]]
 ) -> list[tuple[Any, list[dict[str, str]]]]:
-    sides = [(weight, [e for e in providers if _holds(match, e)]) for weight, match in to]
+    sides = [
+        (weight, [provider for provider in providers if _holds(match, provider)])
+        for weight, match in to
+    ]
     total = sum(weight for weight, side in sides if side)
     return [(weight / total, side) for weight, side in sides if side] or [(1, providers)]
 

@@ -476,8 +476,14 @@ class Eureka(Program):
 
     async def share(self) -> float:
         got = (await self.http.get("/eureka/apps")).raise_for_status().json()
-        [own] = [e for e in got["applications"]["application"] if e["name"].lower() == self.subject]
-        return self.share_in((e["port"]["$"], 1) for e in own["instance"] if e["status"] == "UP")
+        [own] = [
+            application
+            for application in got["applications"]["application"]
+            if application["name"].lower() == self.subject
+        ]
+        return self.share_in(
+            (instance["port"]["$"], 1) for instance in own["instance"] if instance["status"] == "UP"
+        )
 
 
 class Consul(Program):

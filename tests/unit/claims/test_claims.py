@@ -53,7 +53,11 @@ _COLUMNS = [
     pytest.param([Xds], id="xds", marks=_E2E),
 ]
 _REFUSING = [
-    *(e for e in (*IN_PROCESS, RenderWithFailingReload) if any("refusing" in n for n in dir(e))),
+    *(
+        kind
+        for kind in (*IN_PROCESS, RenderWithFailingReload)
+        if any("refusing" in n for n in dir(kind))
+    ),
     *(pytest.param(kind, marks=_E2E) for kind in (Gateway, Xds)),
 ]
 _LONG_S, _SHORT_S = 60, 0.4
@@ -237,7 +241,9 @@ class Subject:
             self.site, self.site.http("POST /rules/default?accept=switch-off", content=text)
         )
         await self.until_share(*((0, 0) if is_on else (0.25, 0.75)), self.ruled)
-        [found] = [e for e in await self._items.items(f"@{self.name}/") if "switch" in e.name]
+        [found] = [
+            item for item in await self._items.items(f"@{self.name}/") if "switch" in item.name
+        ]
         assert await self._items.wait_applied(found.name, timeout=_LONG_S)
         return str(found.version.version)
 
@@ -321,7 +327,9 @@ def test_callers_obey_a_change_of_an_instance(kinds: Kinds, interface: str) -> N
                     ):
                         assert program.port in claim.text, claim
                         assert "may ignore" in claim.text, claim
-                await judge(claim, callers, lambda e, share=share: _has_share(e, *share), name)
+                await judge(
+                    claim, callers, lambda listed, share=share: _has_share(listed, *share), name
+                )
             await OF_INSTANCES["drain"].send(site, interface, NAME="orders", ID="a")
             await subject.restart()
             assert {await program.share() for program in subject.programs} == {0}
@@ -336,7 +344,10 @@ def test_a_change_outlasts_everything_that_the_instances_program_does(interface:
     async def cells(site: Site, owner: Owner) -> None:
         async def is_in_traffic() -> bool:
             listed = await site.admin.get(owner.name)
-            return any(e.available and e.weight != 9900 and "env" not in e.metadata for e in listed)
+            return any(
+                instance.available and instance.weight != 9900 and "env" not in instance.metadata
+                for instance in listed
+            )
 
         await owner.start()
         for name, row in rows_at(interface, OF_INSTANCES | OF_METADATA):
@@ -675,7 +686,9 @@ def test_no_command_that_waits_is_missing() -> None:
     ]
     tables = OF_INSTANCES, OF_ITEMS, OF_RULES, OF_KEYS
     lines = [row.command for rows in tables for row in rows.values() if "--wait" in row.command]
-    without_row = {e for e in waiting if not any(line.startswith(f"{e} ") for line in lines)}
+    without_row = {
+        name for name in waiting if not any(line.startswith(f"{name} ") for line in lines)
+    }
     assert without_row == _ELSEWHERE.keys()
     for name, path in _ELSEWHERE.items():
         text = (Path(__file__).parents[2] / path).read_text()

@@ -35,7 +35,11 @@ _GROUPS = "DEFAULT_GROUP", "DUBBO_GROUP"
 _OLD = ("nacos",), ("starter",), ("nacos", "starter")
 _CELLS = [
     *product((Layout(group, "own") for group in _GROUPS), _OLD, ("nacos", "starter")),
-    *product((Layout(e, hosts) for e in _GROUPS for hosts in ("shared", "two")), _OLD, ["starter"]),
+    *product(
+        (Layout(group, hosts) for group in _GROUPS for hosts in ("shared", "two")),
+        _OLD,
+        ["starter"],
+    ),
 ]
 """A layout, the kinds of the old version's processes, and the kind of the new one's."""
 _SPLIT = "{split: [{to: {version: v1}, weight: 9}, {to: {version: v2}, weight: 1}]}"
@@ -61,7 +65,11 @@ async def route(site: Site, service: MixedService, rule: str) -> dict[str, tuple
     text = f"{{kind: route, service: {service.name}, rules: [{rule}]}}"
     await site.http("POST /rules/default", content=text)
     [status] = await RuleSurvey(RuleStore(site.admin), 0).of_service(service.name)
-    return {e.cause: e.processes for e in status.shortfalls if "DUBBO_LABELS" in str(e)}
+    return {
+        shortfall.cause: shortfall.processes
+        for shortfall in status.shortfalls
+        if "DUBBO_LABELS" in str(shortfall)
+    }
 
 
 # --- a share of traffic -------------------------------------------------------------------
@@ -121,7 +129,9 @@ def test_a_lane_never_takes_an_ordinary_provider_from_its_host(kind: str) -> Non
         await eventually(lambda: service.rule("stock.tag-router"), service)
         assert [*(await service.rule("stock.tag-router"))["tags"][0]] == ["name", "match"]
         [status] = await RuleSurvey(RuleStore(site.admin), 0).of_service("stock")
-        assert any(e.cause == "dubbo-doubtful" for e in status.shortfalls) == (kind == "nacos")
+        assert any(shortfall.cause == "dubbo-doubtful" for shortfall in status.shortfalls) == (
+            kind == "nacos"
+        )
 
     with_site(body)
 
@@ -242,7 +252,9 @@ def test_a_rollout_does_not_go_on_with_ports_that_it_cannot_tell_apart(tmp_path:
     rollouts = Rollouts(tmp_path)
 
     async def body(service_of: Callable[..., MixedService]) -> None:
-        early, late = (service_of(e, Layout("DUBBO_GROUP", "shared")) for e in ("early", "late"))
+        early, late = (
+            service_of(name, Layout("DUBBO_GROUP", "shared")) for name in ("early", "late")
+        )
         ports = ", ".join([await early.start("nacos", version) for version in ("v1", "v2")])
         said = await rollouts.run("start early --to v2")
         assert (ports in said, "DUBBO_LABELS" in said) == (True, True), said
@@ -279,7 +291,7 @@ def test_a_trial_reaches_the_programs_that_followers_names() -> None:
         await site.admin.register("orders", host="127.0.0.1", port=1)
         async with AsyncExitStack() as stack:
             kinds = NacosListener, StarterImport, Sdk, Run
-            programs = [await stack.enter_async_context(e(site, "orders", {})) for e in kinds]
+            programs = [await stack.enter_async_context(kind(site, "orders", {})) for kind in kinds]
             listed = (await site.command("config followers orders.yaml")).text
             names = ["orders (Nacos)", "web", "runner (run)", "runner"]
             assert all(target in listed for target in names), listed

@@ -242,7 +242,11 @@ def test_compose_publishes_node_ports_on_loopback_only(file: Path, shared: Path)
     """Every node has a valid configuration, and all of its ports are published."""
     published, listening, volumes = set(), set(), set()
     for name, service in services(file).items():
-        volumes |= {e.partition(":")[0] for e in service.get("volumes", ()) if isinstance(e, str)}
+        volumes |= {
+            volume.partition(":")[0]
+            for volume in service.get("volumes", ())
+            if isinstance(volume, str)
+        }
         for port in service.get("ports", ()):
             host, outside, inside = port.split(":")
             assert (host, outside) == ("127.0.0.1", inside)
@@ -362,7 +366,8 @@ def test_the_steps_for_kubernetes_create_the_namespace(
 def test_an_applications_secret_gets_no_key_from_the_file_of_the_ca(tmp_path: Path) -> None:
     """Some PEM files hold a certificate together with its key."""
     key, ca = (
-        f"-----BEGIN {e}-----\nAA==\n-----END {e}-----\n" for e in ("PRIVATE KEY", "CERTIFICATE")
+        f"-----BEGIN {label}-----\nAA==\n-----END {label}-----\n"
+        for label in ("PRIVATE KEY", "CERTIFICATE")
     )
     (tmp_path / "ca.pem").write_text(ca + key + ca)
     tls = ssgovern.Tls(str(tmp_path / "ca.pem"))

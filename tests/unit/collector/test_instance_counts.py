@@ -47,7 +47,7 @@ def test_spans_and_workers_count_against_their_instance(stores: Stores) -> None:
     stores.send("traces", spans_of("pay", span(), span(status={"code": 2}), resource=resource))
     stores.maintain(later_s=9 * 3600)
     found = stores.ask(q.BreakdownQuery(by="instance", since="10h"), visible=["pay"]).groups
-    assert [(e.service, e.name, e.version, e.calls, e.errors) for e in found] == [
+    assert [(row.service, row.name, row.version, row.calls, row.errors) for row in found] == [
         ("pay", "pod-1", "v3", 2, 1)
     ]
     assert _groups(stores, "instance", since="560m", until="530m") == {"a:80": (6, 3)}
@@ -67,7 +67,7 @@ def test_retried_attempts_count_against_version_and_instance(stores: Stores) -> 
     assert _groups(stores, "version") == {"v1": (30, 0), "v2": (30, 10)}
     assert _groups(stores, "instance") == {"a": (30, 0), "b": (30, 10)}
     assert _groups(stores, "service", instance="b") == {"orders": (30, 10)}
-    assert [(e.calls, e.errors) for e in stores.ask(q.TopologyQuery()).edges] == [(50, 0)]
+    assert [(edge.calls, edge.errors) for edge in stores.ask(q.TopologyQuery()).edges] == [(50, 0)]
     with pytest.raises(InvalidArgumentError, match="by instance have no route"):
         _groups(stores, "route", instance="b")
 

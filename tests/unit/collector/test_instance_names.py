@@ -81,7 +81,7 @@ def _export(stores: Stores, own_id: str, marks: dict[str, str], threads: int) ->
 
 def _threads(stores: Stores) -> dict[str, list[float]]:
     found = stores.ask(q.RuntimesQuery()).runtimes
-    return {runtime.instance: [e.value for e in runtime.samples] for runtime in found}
+    return {runtime.instance: [sample.value for sample in runtime.samples] for runtime in found}
 
 
 @pytest.mark.parametrize("is_in_span", [False, True])

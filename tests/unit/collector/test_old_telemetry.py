@@ -43,7 +43,7 @@ def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: 
         assert [group.name for group in stores.ask(q.BreakdownQuery()).groups] == ["GET /o"]
         by_instance = stores.ask(q.BreakdownQuery(by="instance", since="24h")).groups
         has_instances = '"format": 1' not in identity
-        assert [(e.name, e.errors) for e in by_instance] == [("o1", 2)] * has_instances
+        assert [(row.name, row.errors) for row in by_instance] == [("o1", 2)] * has_instances
         for number in (2, 3, 4):
             trace = stores.ask(q.TraceQuery(trace_id=f"{number:02x}" * 16))
             [span], [line] = trace.spans, trace.logs
@@ -67,7 +67,9 @@ def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: 
         assert stores.ask(q.TopologyQuery()).edges[0].calls == 11
         assert len(stores.ask(q.LogsQuery()).logs) == 2
         stores.send("report", report("web", rules=[{"time_ms": NOW_MS - 1000, "refused": 3}]))
-        assert [e.total.refused for e in stores.ask(q.RuleCountsQuery(since="30d")).counts] == [3]
+        assert [
+            count.total.refused for count in stores.ask(q.RuleCountsQuery(since="30d")).counts
+        ] == [3]
 
 
 @pytest.mark.parametrize("archive", WITH_METRICS, ids=lambda path: path.parent.name)

@@ -139,7 +139,7 @@ LINES = [
 def test_all_lines_count_once_and_only_notable_ones_are_stored(stores: Stores) -> None:
     assert stores.send("logs", lines_of(*LINES)).dropped == {"counted-only": 4}
     assert stores.send("logs", lines_of(*LINES)).is_repeat
-    assert {log.body for log in stores.ask(q.LogsQuery()).logs} == {e[0] for e in LINES[4:]}
+    assert {log.body for log in stores.ask(q.LogsQuery()).logs} == {line[0] for line in LINES[4:]}
     assert signs(stores) == {"logs": 11, "error-logs": 3}
 
 
@@ -250,7 +250,9 @@ def test_only_a_long_queue_is_strained_by_waiting(
 
     async def run(intake: Intake) -> list[Any]:
         bodies = [spans_of("a", span(**of(1))) for _ in range(requests)]
-        storing = asyncio.gather(*(intake.store(TelemetryDelivery("traces", e)) for e in bodies))
+        storing = asyncio.gather(
+            *(intake.store(TelemetryDelivery("traces", body)) for body in bodies)
+        )
         await asyncio.sleep(0.01)
         writing = asyncio.create_task(intake.run())
         outcomes = await storing
@@ -320,7 +322,9 @@ def test_counts_of_an_outage_are_incomplete_also_after_further_restarts(tmp_path
     """The first start is no outage, and neither is a time without traffic."""
 
     def down_s(stores: Stores, query: Any) -> list[tuple[int, ...]]:
-        periods = (e for collector in stores.ask(query).missing for e in collector.down_ms)
+        periods = (
+            down_ms for collector in stores.ask(query).missing for down_ms in collector.down_ms
+        )
         return [tuple((ms - NOW_MS) // 1000 for ms in period) for period in periods]
 
     with closing(Stores(tmp_path)) as stores:

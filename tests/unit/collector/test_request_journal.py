@@ -106,7 +106,10 @@ def test_many_senders_are_answered_from_the_journal(
         writing = asyncio.create_task(intake.run())
         for addresses in (2, 16):
             senders = (f"10.0.0.{number % addresses}" for number in range(20))
-            sent = (TelemetryDelivery("traces", spans_of("a", span()), sender=e) for e in senders)
+            sent = (
+                TelemetryDelivery("traces", spans_of("a", span()), sender=sender)
+                for sender in senders
+            )
             await asyncio.gather(*map(intake.store, sent))
             assert _calls(stores) == {"a": 20}
         await cancelled(writing)

@@ -29,7 +29,10 @@ def counted(passed: int, refused: int, **fields: Any) -> dict[str, Any]:
 
 
 def _totals(answer: Any) -> dict[tuple[str, str], tuple[int, int]]:
-    return {(e.counted_by, e.rule or e.resource): e.total[1:3] for e in answer.counts}
+    return {
+        (count.counted_by, count.rule or count.resource): count.total[1:3]
+        for count in answer.counts
+    }
 
 
 def _decided(ruled: Ruled) -> dict[str, tuple[int, int]]:

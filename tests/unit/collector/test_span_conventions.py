@@ -56,7 +56,7 @@ def test_waiting_for_a_message_is_no_latency(stores: Stores, kind: int, key: str
     stores.send("traces", spans_of("a", poll, span(CONSUMER, kafka | {key: "process"}, ms=10)))
     stores.send("traces", spans_of("b", poll))
     edges = stores.ask(q.TopologyQuery()).edges
-    assert {(e.caller, e.callee, e.calls, round(e.max_ms)) for e in edges} == {
+    assert {(edge.caller, edge.callee, edge.calls, round(edge.max_ms)) for edge in edges} == {
         ("kafka", "a", 1, 10),
         ("kafka", "b", 1, 0),
     }

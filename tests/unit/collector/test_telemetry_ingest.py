@@ -346,9 +346,10 @@ def bodies_with(count: int) -> list[tuple[Signal, bytes]]:
             spans_of("a", span(events=[{}] * count)),
             spans_of("a", span(events=[some])),
         ],
-        "logs": [ExportLogsServiceRequest(resource_logs=[e]).SerializeToString() for e in logs],
+        "logs": [ExportLogsServiceRequest(resource_logs=[log]).SerializeToString() for log in logs],
         "metrics": [
-            ExportMetricsServiceRequest(resource_metrics=[e]).SerializeToString() for e in metrics
+            ExportMetricsServiceRequest(resource_metrics=[metric]).SerializeToString()
+            for metric in metrics
         ],
         "report": [
             report("a", spans=[{"trace_id": bytes(16), "span_id": bytes(8), "attributes": texts}]),
@@ -386,7 +387,7 @@ def test_nested_values_count_as_attributes(monkeypatch: pytest.MonkeyPatch) -> N
     metrics: Any = {"scope_metrics": [{"metrics": [metric]}]}
     bodies: dict[Signal, list[bytes]] = {
         "traces": [spans_of("a", span() | nested)],
-        "logs": [ExportLogsServiceRequest(resource_logs=[e]).SerializeToString() for e in logs],
+        "logs": [ExportLogsServiceRequest(resource_logs=[log]).SerializeToString() for log in logs],
         "metrics": [ExportMetricsServiceRequest(resource_metrics=[metrics]).SerializeToString()],
     }
     for signal, some in bodies.items():

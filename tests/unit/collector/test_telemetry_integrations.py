@@ -171,7 +171,9 @@ def test_a_hung_receiver_does_not_hold_up_storing(
     lost = unforwarded(forwarding)
     assert 0 < lost < 12
     other.is_open.set()
-    wait_until(lambda: sum(e.body.count(b"work") for e in other.received) == 12 - lost, list)
+    wait_until(
+        lambda: sum(message.body.count(b"work") for message in other.received) == 12 - lost, list
+    )
     assert len(other.received) <= 2
 
 

@@ -176,7 +176,10 @@ def test_topology_around_a_service_and_by_layer(stores: Stores) -> None:
     assert edges(top=1) == ["xy"]
     assert set(edges_in(stores.ask(q.TopologyQuery(lane="gray"))).values()) == {1}
     layers = stores.ask(q.TopologyQuery(top=1, layers=True)).edges[0].layers
-    assert [(e.lane, e.version, e.calls) for e in layers] == [("", "", 4), ("gray", "2", 1)]
+    assert [(layer.lane, layer.version, layer.calls) for layer in layers] == [
+        ("", "", 4),
+        ("gray", "2", 1),
+    ]
 
 
 def test_every_resolution_has_every_call_once(stores: Stores) -> None:
@@ -445,7 +448,7 @@ def test_rights_limit_what_is_written_and_seen(stores: Stores) -> None:
     assert list(edges_in(stores.ask(q.TopologyQuery(), visible=["shop.*"]))) == [
         ("shop.web", "bank")
     ]
-    assert [e.service for e in stores.ask(q.TracesQuery(), visible=["shop.*"]).traces] == [
+    assert [trace.service for trace in stores.ask(q.TracesQuery(), visible=["shop.*"]).traces] == [
         "shop.web"
     ]
     assert not stores.ask(q.TopologyQuery(), visible=[]).edges
@@ -464,7 +467,9 @@ def test_samples_describe_machines_and_runtimes(stores: Stores) -> None:
         stores.send("report", report("web", instance="i", machine="m", samples=samples))
     [machine] = stores.ask(q.MachinesQuery(service="web")).machines
     assert (machine.machine, machine.services) == ("m", ["web"])
-    assert [(e.name, e.labels, e.value) for e in machine.samples] == [("system.memory", "a=b", 3)]
+    assert [(sample.name, sample.labels, sample.value) for sample in machine.samples] == [
+        ("system.memory", "a=b", 3)
+    ]
     assert [sample.value for sample in stores.ask(q.RuntimesQuery()).runtimes[0].samples] == [2.0]
     [series] = stores.ask(q.SampleSeriesQuery(name="process.")).series
     assert [mean for _, mean, _ in series.points] == [0.5, 2.0]

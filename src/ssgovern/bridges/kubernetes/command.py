@@ -275,7 +275,9 @@ def scale(service: str, version: str, instances: int, namespace: str | None, **a
 
     async def run() -> str:
         async with _opened(**access, timeout_s=_TIMEOUT_S) as api:
-            return await patiently(lambda: set_replicas(api), lambda e: click.echo(e, err=True))
+            return await patiently(
+                lambda: set_replicas(api), lambda line: click.echo(line, err=True)
+            )
 
     click.echo(asyncio.run(run()))
     return EXIT_OK

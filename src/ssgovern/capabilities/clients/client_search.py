@@ -61,8 +61,8 @@ class UseSearch:
         """Search for a whole address, or for a part of an application's name."""
         text = _searched(text)
         found = await self._ask(pb.UsesRequest(text=text))
-        named = {(e.application, e.address) for e in found.instances}
-        named |= {(e.application, e.address) for e in found.clients if e.application}
+        named = {(use.application, use.address) for use in found.instances}
+        named |= {(uses.application, uses.address) for uses in found.clients if uses.application}
         clients = list(found.clients)
         if others := sorted({address for _, address in named} - {text}):
             self._more |= len(others) > limits.USES_ASKED_MAX
@@ -70,18 +70,26 @@ class UseSearch:
             clients += (uses for uses in beside.clients if not uses.application)
         programs = await self._merged(clients, found.instances)
         return self._found(
-            [e for e in programs if e.address not in others or (e.application, e.address) in named]
+            [
+                uses
+                for uses in programs
+                if uses.address not in others or (uses.application, uses.address) in named
+            ]
         )
 
     async def applications(self, text: str) -> set[str]:
         """Return the applications that `by_text` would find, at a fraction of its cost."""
         found = await self._ask(pb.UsesRequest(text=_searched(text), brief=True))
-        return {e.application for e in found.instances} | {e.application for e in found.clients}
+        return {use.application for use in found.instances} | {
+            uses.application for uses in found.clients
+        }
 
     async def services_of(self, application: str) -> set[ServiceKey]:
         """Return the services that an application registers."""
         found = await self._ask(pb.UsesRequest(text=application, brief=True))
-        return {key_from_wire(e.service) for e in found.instances if e.application == application}
+        return {
+            key_from_wire(use.service) for use in found.instances if use.application == application
+        }
 
     async def by_topics(self, topics: Collection[ServiceKey]) -> FoundUses:
         """Search for the programs that follow some topics, and list only these topics."""

@@ -55,9 +55,14 @@ async def clients(target: Target, text: str, weak: bool, limit: int) -> int:
         listing = await list_clients(cluster, target.timeout_s)
     finally:
         await cluster.close()
-    groups = [e for e in listing.groups if e.matches(text) and (e.weaknesses or not weak)]
+    groups = [
+        group for group in listing.groups if group.matches(text) and (group.weaknesses or not weak)
+    ]
     gaps = [f"Node {node} did not answer: {why}" for node, why in listing.failed]
-    gaps += [TEXTS["clients_incomplete"].of("en").format(protocol=e) for e in listing.incomplete]
+    gaps += [
+        TEXTS["clients_incomplete"].of("en").format(protocol=protocol)
+        for protocol in listing.incomplete
+    ]
     if target.json:
         print_json({"clients": [group._asdict() for group in groups], "gaps": gaps})
     elif groups:
@@ -105,7 +110,10 @@ async def uses(target: Target, text: str) -> int:
     elif rows:
         names = "application", "address", "use", "namespace", "group", "name"
         cells = (
-            [*(visible(str(row[e])) or "-" for e in names), "by address" if row["guessed"] else ""]
+            [
+                *(visible(str(row[name])) or "-" for name in names),
+                "by address" if row["guessed"] else "",
+            ]
             for row in rows
         )
         print_table((*map(str.upper, names), "GUESSED"), cells)

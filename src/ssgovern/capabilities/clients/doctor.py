@@ -39,5 +39,7 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         visit.namespaces[0], MessageType.CAPABILITY, request, ClientFaultsResponse
     )
     for kind, (problem, remedy) in _TEXTS.items():
-        if clients := sorted({e.client for a in answers for e in a.faults if e.kind == kind}):
+        if clients := sorted(
+            {fault.client for a in answers for fault in a.faults if fault.kind == kind}
+        ):
             yield Finding(kind.value, "advice", problem, remedy, "; ".join(clients[:_NAMED_MAX]))

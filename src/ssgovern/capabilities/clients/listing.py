@@ -85,7 +85,9 @@ async def list_clients(cluster: ClusterClient, timeout_s: float) -> ClientListin
     answers, failed = await ask_each(session, ask, deadline)
     pages = [page for node_pages in answers.values() for page in node_pages]
     incomplete = sorted({name for page in pages for name in page.incomplete})
-    return ClientListing(grouped(e for page in pages for e in page.clients), failed, incomplete)
+    return ClientListing(
+        grouped(client for page in pages for client in page.clients), failed, incomplete
+    )
 
 
 async def lost_connections(cluster: ClusterClient, timeout_s: float = 2.0) -> set[str]:
@@ -113,7 +115,9 @@ def grouped(clients: Iterable[PortClient]) -> list[ClientGroup]:
     rows = list(clients)
     for client in (port_client for port_client in rows if port_client.application):
         named[client.protocol, client.stated_address].add(client.application)
-        alike.update((*_traits(client), client.address, e) for e in ("", client.stated_address))
+        alike.update(
+            (*_traits(client), client.address, stated) for stated in ("", client.stated_address)
+        )
     members: defaultdict[tuple[object, ...], list[PortClient]] = defaultdict(list)
     for client in rows:
         if not client.application:
@@ -145,7 +149,15 @@ def _group_of(clients: list[PortClient]) -> ClientGroup:
         first.is_tls,
         tuple(name for name, has_it in zip(WEAKNESSES, applies, strict=True) if has_it),
         tuple(sorted({client.stated_address or client.address for client in clients})),
-        tuple(sorted({e.address for e in clients if e.stated_address not in ("", e.address)})),
+        tuple(
+            sorted(
+                {
+                    client.address
+                    for client in clients
+                    if client.stated_address not in ("", client.address)
+                }
+            )
+        ),
         min(client.idle_ms for client in clients),
     )
 

@@ -104,7 +104,11 @@ class CachedItems:
 
     def reader_of(self, key: ServiceKey) -> str | None:
         """Return the application that reads a derived item, as `ItemsWithReaders` does."""
-        names = (e.reader_of(key) for e in self._derived if isinstance(e, ItemsWithReaders))
+        names = (
+            derived.reader_of(key)
+            for derived in self._derived
+            if isinstance(derived, ItemsWithReaders)
+        )
         return next((name for name in names if name is not None), None)
 
     def open_listing(

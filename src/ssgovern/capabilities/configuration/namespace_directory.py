@@ -151,5 +151,7 @@ def _shown(id_: str, content: bytes) -> NamedNamespace:
     except InvalidArgumentError:
         return NamedNamespace(id_)
     texts = name[:NAMESPACE_NAME_CHARS_MAX], description[:NAMESPACE_DESCRIPTION_CHARS_MAX]
-    name, description = ("".join(e if e.isprintable() else " " for e in text) for text in texts)
+    name, description = (
+        "".join(char if char.isprintable() else " " for char in text) for text in texts
+    )
     return NamedNamespace(id_, name, description)

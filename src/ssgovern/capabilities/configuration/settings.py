@@ -16,10 +16,10 @@ _SECRET_KEY = re.compile(r"[0-9a-f]{64}")
 def secret_keys(text: str) -> str:
     """Check the encryption keys for secret items: 64 hex digits each. `#` starts a comment."""
     lines = (line.partition("#")[0] for line in text.splitlines())
-    each = dict.fromkeys(" ".join(lines).replace(",", " ").lower().split())
-    if text and not (each and all(map(_SECRET_KEY.fullmatch, each))):
+    names = dict.fromkeys(" ".join(lines).replace(",", " ").lower().split())
+    if text and not (names and all(map(_SECRET_KEY.fullmatch, names))):
         raise ValueError
-    return " ".join(each)
+    return " ".join(names)
 
 
 class ConfigurationSettings(Section):

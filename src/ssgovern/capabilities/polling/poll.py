@@ -290,7 +290,10 @@ class Poll:
 
     async def with_secrets(self, changed: Sequence[bytes | Secret]) -> list[bytes]:
         """Return items as JSON, reading the secret ones with the caller's rights."""
-        return [e if isinstance(e, bytes) else await e.read(self._reader()) for e in changed]
+        return [
+            secret if isinstance(secret, bytes) else await secret.read(self._reader())
+            for secret in changed
+        ]
 
     def _note_progress(self, subscriber: PollingSubscriber, *, is_behind: bool) -> None:
         applied, since_s = self.programs.applied, subscriber.lagging_since_s

@@ -86,7 +86,9 @@ class PollingService:
     def on_moved(self, moved: ProgramsMoved) -> None:
         """Forget the programs that another node has taken over."""
         if self._programs is not None:
-            self._programs.on_moved([(SessionId(e.session_id), e.serial) for e in moved.programs])
+            self._programs.on_moved(
+                [(SessionId(program.session_id), program.serial) for program in moved.programs]
+            )
 
     def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
         if self._running is None:

@@ -29,7 +29,10 @@ async def _without_configuration(visit: DoctorVisit) -> AsyncIterator[Finding]:
         f"{registry.namespace}/{service.service}"
         for registry in visit.namespaces
         for service in await registry.services()
-        if any(_MISSING_CONFIG in e.metadata for e in await stored_instances(registry, service.key))
+        if any(
+            _MISSING_CONFIG in instance.metadata
+            for instance in await stored_instances(registry, service.key)
+        )
     ]
     if services:
         yield Finding(

@@ -25,7 +25,9 @@ async def survey_gateways(
         return
     entries: list[EntryRule] = []
     for gateway in gateways:
-        stored = await store.read(e for e in await store.listed(gateway) if e.name.kind == "entry")
+        stored = await store.read(
+            document for document in await store.listed(gateway) if document.name.kind == "entry"
+        )
         documents = [document.document for document in stored if document.document]
         for entry in rules_for(gateway, documents, rollout.setup.started_ms // 1000).entries:
             entries += (rule for rule in entry.branches if rule.forward == rollout.service)

@@ -141,7 +141,9 @@ class CountReader:
         self._shared.setdefault(namespace, _Shared()).asked_ms[service] = now_ms
         for shared in self._shared.values():
             shared.asked_ms = {
-                k: e for k, e in shared.asked_ms.items() if now_ms - e < _ASKED_LATELY_MS
+                k: asked_ms
+                for k, asked_ms in shared.asked_ms.items()
+                if now_ms - asked_ms < _ASKED_LATELY_MS
             }
         self._shared = {name: shared for name, shared in self._shared.items() if shared.asked_ms}
         return self._shared[namespace]

@@ -79,7 +79,13 @@ async def _ignoring_callers(rollout: Rollout, registry: Registry) -> list[str]:
     if rollout.is_decided or is_obeyed or not is_warned:
         return []
     found = await registry.subscribers(rollout.service, group=rollout.group)
-    return sorted({f"{e.client_name} at {e.address}" for e in found.subscribers if e.port})
+    return sorted(
+        {
+            f"{subscriber.client_name} at {subscriber.address}"
+            for subscriber in found.subscribers
+            if subscriber.port
+        }
+    )
 
 
 async def _without_verdicts(registry: Registry) -> AsyncIterator[Finding]:
@@ -97,7 +103,9 @@ async def _without_verdicts(registry: Registry) -> AsyncIterator[Finding]:
 
     called = await services()
     registered = {
-        e.service for e in await registry.services() if not e.service.startswith(INTERFACES)
+        service.service
+        for service in await registry.services()
+        if not service.service.startswith(INTERFACES)
     }
     # A database or an outside host is called too, but nobody here deploys it.
     own = (called & registered) | await services(side="callee")

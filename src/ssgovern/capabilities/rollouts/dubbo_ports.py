@@ -47,7 +47,10 @@ class ServicePorts(NamedTuple):
             replace(instance, version=marked[instance.id])
             if instance.id in marked and is_of_dubbo(instance.metadata) and not instance.version
             else instance
-            for instance in (*self.instances, *(e for e in self.doubtful if e.id in marked))
+            for instance in (
+                *self.instances,
+                *(instance for instance in self.doubtful if instance.id in marked),
+            )
         ]
 
 
@@ -71,7 +74,11 @@ class PortReader:
             _logger.info("the groups of %s are not known yet: %s", key, error.message)
             self._listed_ms -= limits.ROLLOUT_REST_MS - limits.ROLLOUT_ROUTES_READ_MS
         else:
-            self._keys = [e.key for e in listed if e.service == key.service and e.key != key]
+            self._keys = [
+                service.key
+                for service in listed
+                if service.service == key.service and service.key != key
+            ]
 
     def keys_of(self, key: ServiceKey) -> list[ServiceKey]:
         """Return the services that `read` looks at."""
@@ -79,7 +86,10 @@ class PortReader:
 
     async def read(self, key: ServiceKey, registry: Registry) -> ServicePorts:
         """Read the service's own group, and the others that were found if they are one service."""
-        found = {e: await registry.get(e.service, group=e.group) for e in self.keys_of(key)}
+        found = {
+            service_key: await registry.get(service_key.service, group=service_key.group)
+            for service_key in self.keys_of(key)
+        }
         groups = {place.group: GroupPresence.of(listed) for place, listed in found.items()}
         if groups[key.group].is_dubbo_only or not is_one_service(groups):
             found = {key: found[key]}
@@ -88,7 +98,11 @@ class PortReader:
             instance.id: (instance, place) for place, listed in found.items() for instance in listed
         }
         labelled = [self._lanes.labelled(instance) for instance, _ in by_id.values()]
-        known = [replace(e, version=version_of(e)) for e in labelled if not is_of_dubbo(e.metadata)]
+        known = [
+            replace(instance, version=version_of(instance))
+            for instance in labelled
+            if not is_of_dubbo(instance.metadata)
+        ]
         doubtful = []
         for provider in providers_among(labelled):
             port, version = provider.instance, provider.label("version")

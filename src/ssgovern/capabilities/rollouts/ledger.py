@@ -117,7 +117,9 @@ class RolloutLedger(RecordItems):
         """Keep a summary of an ended rollout, before the next one replaces it."""
         item = item_of(rollout.key, _PAST)
         version, found = await self._read(_PastRollouts, item)
-        older = [e for e in (found.rollouts if found else ()) if e.number < rollout.number]
+        older = [
+            other for other in (found.rollouts if found else ()) if other.number < rollout.number
+        ]
         events = [*rollout.events[:1], *rollout.events[1:][-_PAST_EVENTS_MAX:]]
         marks: dict[str, object] = {"disabled": {}, "weights": {}, "cohort": [], "kept_out": []}
         marks |= {"last_cohort": [], "takeover": None, "readers": [], "unwatched": []}

@@ -386,7 +386,9 @@ class Rollout:
     @property
     def verdict(self) -> RolloutEvent | None:
         """The event that fixed the outcome."""
-        return next((e for e in self.events if e.state in ("retiring", "reverting")), None)
+        return next(
+            (event for event in self.events if event.state in ("retiring", "reverting")), None
+        )
 
     @property
     def last_share(self) -> float:
@@ -487,11 +489,16 @@ class Rollout:
 
         shown, hidden = copy(self), {"caller": HarmedCaller()}
         shown.events = [
-            e.model_copy(update=hidden) if e.caller and not is_shown(e.caller.service) else e
-            for e in self.events
+            event.model_copy(update=hidden)
+            if event.caller and not is_shown(event.caller.service)
+            else event
+            for event in self.events
         ]
         alarms = self.evidence.critical
-        alarms = [e if is_shown(e.service) else CriticalAlarm(episode=e.episode) for e in alarms]
+        alarms = [
+            alarm if is_shown(alarm.service) else CriticalAlarm(episode=alarm.episode)
+            for alarm in alarms
+        ]
         shown.evidence = self.evidence._replace(critical=alarms)
         if watch := self.caller_watch:
             shown.caller_watch = CallerWatch(

@@ -90,7 +90,9 @@ class Roster:
         if rollout.plan.config:
             return len({self.markings.get(self.versions[name]) for name in self.ids}) <= 1
         new = self.markings.get(rollout.plan.to)
-        return bool(new) and all(self.markings.get(e) == new for e in rollout.fleet.old_versions)
+        return bool(new) and all(
+            self.markings.get(version) == new for version in rollout.fleet.old_versions
+        )
 
 
 class Observer(Protocol):
@@ -191,12 +193,19 @@ class TelemetryObserver:
         if own is None:
             return found
         together = intervals_of(rollout, roster, starts_ms, counted)
-        return [e._replace(whole=both.of_both()) for e, both in zip(found, together, strict=True)]
+        return [
+            interval._replace(whole=both.of_both())
+            for interval, both in zip(found, together, strict=True)
+        ]
 
     async def began(self, rollout: Rollout) -> list[str]:
         """Return the service's alarms that fire, and did not when the rollout started."""
         alarms = AlarmOperations(self._telemetry, self._cluster, None)
-        own = (e for e in await alarms.firing(rollout.namespace) if e.service == rollout.service)
+        own = (
+            alarm
+            for alarm in await alarms.firing(rollout.namespace)
+            if alarm.service == rollout.service
+        )
         return [alarm.name for alarm in own if alarm.since_ms >= rollout.setup.started_ms]
 
     async def versions(self, rollout: Rollout) -> list[str]:
@@ -334,7 +343,8 @@ def critical_since_start(rollout: Rollout, ledger: AlarmLedger) -> list[Critical
     # An open alarm's own time changes whenever its data pauses.
     fired_ms = {event.episode: event.fired_ms for event in ledger.events}
     began_ms = next(
-        (e.time_ms for e in rollout.events if e.state == "starting"), rollout.setup.started_ms
+        (event.time_ms for event in rollout.events if event.state == "starting"),
+        rollout.setup.started_ms,
     )
     return [
         CriticalAlarm(episode=alarm.episode, service=alarm.service, name=alarm.name)
@@ -418,7 +428,10 @@ def intervals_of(
         if signs[key]["dependencies", CallView.CALLER]:
             # The SDK's counts are of all calls, and not only of those with spans.
             most.pop("traced", None)
-        total, failed = sum(e.calls for e in points[key]), sum(e.errors for e in points[key])
+        total, failed = (
+            sum(point.calls for point in points[key]),
+            sum(point.errors for point in points[key]),
+        )
         if has_marks or (may_have_marks and not points[key[0], True]):
             failed = min(total, failed + most.get("marked", 0))
         latencies = _latencies(point.cells or {} for point in timed[key])
@@ -426,7 +439,9 @@ def intervals_of(
 
     if has_marks and counted.routes:
         marked = {route[:4]: route for route in counted.marked_routes}
-        counted = counted._replace(routes=[marked.get(e[:4], e) for e in counted.routes])
+        counted = counted._replace(
+            routes=[marked.get(route[:4], route) for route in counted.routes]
+        )
     routes, is_proxied = _routes(rollout, roster, counted), counted.is_proxied
 
     def interval(start_ms: int) -> Interval:
@@ -467,8 +482,13 @@ def _routes(rollout: Rollout, roster: Roster, counted: Counted) -> dict[int, dic
 
 def _of_route(counts: Sequence[RouteCount]) -> Calls:
     some = (
-        Calls(e.calls, e.failed, _latencies([e.cells]), {"4xx": e.refused, "3xx": e.redirected})
-        for e in counts
+        Calls(
+            count.calls,
+            count.failed,
+            _latencies([count.cells]),
+            {"4xx": count.refused, "3xx": count.redirected},
+        )
+        for count in counts
     )
     return CallSum.of(*some).as_calls()
 

@@ -62,7 +62,11 @@ class RolloutOperations:
         """Return the rollouts of a service."""
         if (found := await self._read(key)) is None:
             return []
-        past = [e for e in await self._ledger.past(key) if e.number < found.rollout.number]
+        past = [
+            rollout
+            for rollout in await self._ledger.past(key)
+            if rollout.number < found.rollout.number
+        ]
         return [*map(self._shown, (found.rollout, *past))]
 
     async def recent(self, namespace: str, reach: Reach | None) -> list[Rollout]:
@@ -70,7 +74,9 @@ class RolloutOperations:
         check_name("namespace", namespace)
         since_ms = self._service.runtime.wall_ms() - _RECENT_MS
         found = await self._ledger.changed_since(namespace, since_ms)
-        return [self._shown(e) for e in found if reach is None or reach.matches(e.key)]
+        return [
+            self._shown(rollout) for rollout in found if reach is None or reach.matches(rollout.key)
+        ]
 
     async def to_approve(self, reach: Reach | None) -> list[Rollout]:
         """Return the proposed rollouts of all namespaces that the caller may approve."""

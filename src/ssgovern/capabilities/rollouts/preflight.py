@@ -188,7 +188,11 @@ async def survey_readers(
     """Record the other services that follow a rollout's item, and which of them it can watch."""
     followers = await registry.configuration.followers(rollout.plan.config, group=rollout.group)
     # A port's client is called `orders (Nacos)` if its application is known.
-    of_ports = {e.service for e in followers.subscribers if e.port and e.service != e.client_name}
+    of_ports = {
+        subscriber.service
+        for subscriber in followers.subscribers
+        if subscriber.port and subscriber.service != subscriber.client_name
+    }
     names = sorted({*of_ports, *await observer.readers(rollout)} - {rollout.service, ""})
     readers = [*filter(may_read, names)][: limits.ROLLOUT_READERS_MAX]
     unwatched = sorted({*names} - {*readers})[: limits.ROLLOUT_READERS_MAX]
@@ -220,7 +224,9 @@ def _survey_versions(
         size = last.instances_for(ALL) if has_won else last.fleet.old_instances
     traffic_plan.note_old_versions(rollout, listed)
     down = [
-        e for e in listed if traffic_plan.takes_part(e) and e.version in rollout.fleet.old_versions
+        instance
+        for instance in listed
+        if traffic_plan.takes_part(instance) and instance.version in rollout.fleet.old_versions
     ]
     size = max(size, *map(count_processes, (down, serving)))
     rollout.fleet = rollout.fleet._replace(old_instances=size)
@@ -271,7 +277,7 @@ async def _survey_callers(
     documents = [
         document.document for document in stored if document.document and not document.is_of_rollout
     ]
-    is_mixed = any(_mixes_versions(e) for document in documents for e in document.rules)
+    is_mixed = any(_mixes_versions(rule) for document in documents for rule in document.rules)
     rollout.setup = rollout.setup._replace(has_mixed_rule=is_mixed)
     share = percentages(rollout.plan.steps)[0]
     first = copy(rollout)
@@ -343,7 +349,9 @@ async def _reaches_dubbo(
         return False
     if rollout.group != DEFAULT_GROUP:
         listed = await registry.services(rollout.service)
-        if await has_namesake(registry, [e.key for e in listed if e.service == rollout.service]):
+        if await has_namesake(
+            registry, [service.key for service in listed if service.service == rollout.service]
+        ):
             return False
     # The first step's rule ends at `started_ms`.
     rules = rules_for(rollout.service, documents, rollout.setup.started_ms // 1000 - 1)
@@ -385,7 +393,10 @@ async def _survey_counts(
         failure = UnavailableError(f"a rollout needs call counts: {error.message}")
         failure.retry = Retry.NEVER
         raise failure from None
-    is_proxied, has_calls = any(e.is_proxied for e in counts), any(map(has_incoming_calls, counts))
+    is_proxied, has_calls = (
+        any(interval.is_proxied for interval in counts),
+        any(map(has_incoming_calls, counts)),
+    )
     rollout.evidence = rollout.evidence._replace(is_proxied=is_proxied, has_calls=has_calls)
     if any(interval.whole for interval in counts):
         rollout.caution("apportioned")
@@ -395,12 +406,16 @@ async def _survey_counts(
     callers = [
         subscriber for subscriber in subscribers if subscriber.client_name != NODE_CLIENT_NAME
     ]
-    has_callers = bool(callers) or any(e.kind == "callers" for e in rollout.setup.warnings)
+    has_callers = bool(callers) or any(
+        warning.kind == "callers" for warning in rollout.setup.warnings
+    )
     rollout.setup = rollout.setup._replace(has_callers=has_callers)
     rollout.evidence = rollout.evidence._replace(is_worker=not has_callers)
     if not any(interval.old.total for interval in counts):
         _warn(rollout, RolloutWarning(kind="no-calls"))
-    if nameless := [e.address for e in callers if e.client_name.startswith(_NO_NAME)]:
+    if nameless := [
+        caller.address for caller in callers if caller.client_name.startswith(_NO_NAME)
+    ]:
         rollout.caution("nameless", ", ".join(nameless[:_NAMED_MAX]))
 
 
@@ -410,7 +425,11 @@ async def _survey_alarms(rollout: Rollout, registry: Registry, observer: Observe
         known: list[str] = []
         for service, alarm in alarms_named(name, rollout.service):
             stored = await store.stored(service, EVERY_SERVICE)
-            documents = [e.document for e in stored if e.document and e.name.kind == "alarm"]
+            documents = [
+                document.document
+                for document in stored
+                if document.document and document.name.kind == "alarm"
+            ]
             known = [rule.name for document in documents for rule in document.rules if rule.on]
             if alarm in known:
                 break

@@ -25,7 +25,10 @@ from ssgovern.capabilities.telemetry.queries import SampleSeriesQuery
 from ssgovern.sdk.telemetry.quantities import QUANTITIES, Readings, readings_of
 
 _STEP_MS, _POINTS_MAX = 30_000, 60
-_KEYS = {"heap_limit", *(key for e in RESOURCE_SIGNALS for key in (e.of_java, e.of_python))}
+_KEYS = {
+    "heap_limit",
+    *(key for signal in RESOURCE_SIGNALS for key in (signal.of_java, signal.of_python)),
+}
 _NAMES = sorted({name for key in _KEYS for name in QUANTITIES[key].names} - {"jvm.memory.used"})
 _MEMORIES = "container.memory", "system.memory"
 
@@ -80,7 +83,11 @@ class ProcessReader:
             for point in line.points
             if point.calls and line.version
         }
-        pythons = {e.instance: e.machine for e in samples if e.name.startswith("cpython.")}
+        pythons = {
+            sample.instance: sample.machine
+            for sample in samples
+            if sample.name.startswith("cpython.")
+        }
         free = await self._free_bytes(query, Counter(pythons.values())) if pythons else {}
         for (time_ms, name), readings in _readings(samples):
             # The workers of one instance add their process ids to its name.
@@ -108,7 +115,11 @@ class ProcessReader:
         """Return for each machine or container how much each of its processes can still grow."""
         names = [f"{kind}.{suffix}" for kind in _MEMORIES for suffix in ("limit", "usage")]
         samples = await self._ask(query.focused(names=names, machines=[*processes]))
-        last = {(e.machine, e.name): e.points[-1][1] for e in samples if not e.labels}
+        last = {
+            (sample.machine, sample.name): sample.points[-1][1]
+            for sample in samples
+            if not sample.labels
+        }
         return {
             machine: (limit - last.get((machine, f"{kind}.usage"), 0)) / count
             for machine, count in processes.items()

@@ -39,7 +39,9 @@ class ReaderWatch:
         if complete_ms < first_ms:
             return
         readers = rollout.setup.readers
-        for name in sorted(readers, key=lambda e: known[e].through_ms if e in known else 0):
+        for name in sorted(
+            readers, key=lambda reader: known[reader].through_ms if reader in known else 0
+        ):
             if name not in known:
                 since_ms = first_ms - limits.ROLLOUT_READ_MS
                 before = await self._counts(rollout, name, since_ms, first_ms)

@@ -234,7 +234,9 @@ class RoundReader:
             return None
         if not (rollout.fleet.old_versions or rollout.plan.config):
             return []
-        shifted_ms = next((e.time_ms for e in rollout.events if e.percent), self._wall_ms())
+        shifted_ms = next(
+            (event.time_ms for event in rollout.events if event.percent), self._wall_ms()
+        )
         # Only calls of the new version are a reason to search further than the baseline's length.
         is_deployed = any(interval.new.total for interval in history)
         reach_ms = limits.ROLLOUT_HISTORY_MS if is_deployed else limits.ROLLOUT_BASELINE_MS
@@ -265,7 +267,7 @@ class RoundReader:
             followers = await registry.configuration.followers(name, group=rollout.group)
             # A node follows an item for a while after a port's client has merely read it.
             self._is_followed = any(
-                e.client_name != NODE_CLIENT_NAME for e in followers.subscribers
+                subscriber.client_name != NODE_CLIENT_NAME for subscriber in followers.subscribers
             )
             # Only name the program: its objection may quote what the rollout's readers may not see.
             if rejecting := [

@@ -78,7 +78,9 @@ class RolloutService:
                 started = versions.look(self.runtime.wall_ms())
                 deployments.noticed += (entry for entry in started if self._leads(entry[0]))
                 if judging is None or judging.done():
-                    items = [e.service for e in self._ledgers(DEPLOYMENTS) if self._is_mine(e)]
+                    items = [
+                        key.service for key in self._ledgers(DEPLOYMENTS) if self._is_mine(key)
+                    ]
                     searches = deployments.is_search_due and self._leads(_SEARCH)
                     if items or deployments.noticed or searches:
                         round_ = _judge(deployments, items, searches=searches)

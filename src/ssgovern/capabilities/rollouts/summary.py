@@ -140,9 +140,11 @@ def _notes(rollout: Rollout, language: Language) -> list[str]:
         return []
     tally, comma = rollout.tally, COMMA.of(language)
     unseen = [
-        _TEXTS["route"].of(language).format(name=e.name, new=e.new.calls, old=e.old.calls)
-        for e in sorted(_routes(rollout), key=lambda route: (route.new.calls, -route.old.calls))
-        if e.new.calls < _HARDLY_CALLS
+        _TEXTS["route"]
+        .of(language)
+        .format(name=total.name, new=total.new.calls, old=total.old.calls)
+        for total in sorted(_routes(rollout), key=lambda route: (route.new.calls, -route.old.calls))
+        if total.new.calls < _HARDLY_CALLS
     ]
     has_only_logs = rollout.evidence.is_worker and not tally.new.calls
     withdrawals = (event for event in rollout.events if event.state == "withdrawn" or event.sign)
@@ -177,7 +179,11 @@ def _notes(rollout: Rollout, language: Language) -> list[str]:
     sentences.append(wording.readers(rollout, language))
     return [
         *(_sentence(sentence, language) for sentence in sentences if sentence),
-        *(_TEXTS[k].of(language).format(detail=e, **names) for k, e in details.items() if e),
+        *(
+            _TEXTS[k].of(language).format(detail=detail, **names)
+            for k, detail in details.items()
+            if detail
+        ),
     ]
 
 

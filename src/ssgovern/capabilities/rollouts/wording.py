@@ -388,7 +388,10 @@ def caller_name(service: str, language: Language) -> str:
 def alarm_names(alarms: Sequence[CriticalAlarm], language: Language) -> str:
     """List alarms as SERVICE/ALARM."""
     hidden = Text("an alarm of a caller that you may not read", "你无权查看的调用方的告警")
-    names = (f"{e.service}/{e.name}" if e.service else hidden.of(language) for e in alarms)
+    names = (
+        f"{alarm.service}/{alarm.name}" if alarm.service else hidden.of(language)
+        for alarm in alarms
+    )
     return ", ".join(dict.fromkeys(names))
 
 
@@ -498,7 +501,9 @@ def readers(rollout: Rollout, language: Language = "en") -> str:
         reader for reader in rollout.setup.readers if reader not in rollout.evidence.unwatched
     ]
     pairs = zip(_READERS, (watched, rollout.evidence.unwatched), strict=True)
-    return SEMICOLON.of(language).join(e.of(language).format(", ".join(n)) for e, n in pairs if n)
+    return SEMICOLON.of(language).join(
+        text.of(language).format(", ".join(n)) for text, n in pairs if n
+    )
 
 
 def stall(rollout: Rollout, language: Language = "en") -> str:
@@ -507,7 +512,15 @@ def stall(rollout: Rollout, language: Language = "en") -> str:
     if rollout.still_serves and rollout.verdict:
         return change(rollout, rollout.verdict.model_copy(update={"is_alone": True}), language)
     if rollout.awaits_recovery:
-        return change(rollout, next(e for e in reversed(rollout.events) if e.is_shared), language)
+        return change(
+            rollout,
+            next(
+                rollout_event
+                for rollout_event in reversed(rollout.events)
+                if rollout_event.is_shared
+            ),
+            language,
+        )
     if rollout.awaits_alarm:
         text = Text("{} waits at {} because of a critical alarm", "{} 因严重告警停在了 {}")
         return text.of(language).format(name, share)
@@ -580,16 +593,23 @@ def counts(
         names = Text("The service", "整个服务").of(language), Text("before", "此前").of(language)
     comma, colon, semicolon = (text.of(language) for text in (COMMA, COLON, SEMICOLON))
 
-    def figures(e: CallSummary) -> str:
+    def figures(summary: CallSummary) -> str:
         failed = Text(
-            f"{e.failed} of {e.calls} calls failed", f"{e.calls} 次调用中 {e.failed} 次失败"
+            f"{summary.failed} of {summary.calls} calls failed",
+            f"{summary.calls} 次调用中 {summary.failed} 次失败",
         )
-        found = [failed.of(language)] if e.calls else [Text("no calls", "没有调用").of(language)]
-        found += [Text(f"{e.slow} slow", f"{e.slow} 次过慢").of(language)] if e.slow else []
-        found += [f"p95 {e.p95_ms:g} ms"] if e.p95_ms else []
-        found += signal_counts(e, language)
-        if signal in COUNTED and e.signs.get(signal):
-            deciding = COUNTED[signal].of(language).format(e.signs[signal])
+        found = (
+            [failed.of(language)] if summary.calls else [Text("no calls", "没有调用").of(language)]
+        )
+        found += (
+            [Text(f"{summary.slow} slow", f"{summary.slow} 次过慢").of(language)]
+            if summary.slow
+            else []
+        )
+        found += [f"p95 {summary.p95_ms:g} ms"] if summary.p95_ms else []
+        found += signal_counts(summary, language)
+        if signal in COUNTED and summary.signs.get(signal):
+            deciding = COUNTED[signal].of(language).format(summary.signs[signal])
             found = [deciding, *(code for code in found if code != deciding)]
         return comma.join(found)
 

@@ -80,7 +80,7 @@ async def edit_consumer(
             **({"part": name.part} if name.part else {}),
         }
         try:
-            parse_document({**head, "rules": [e for e in rules if e["name"] == edit.name]})
+            parse_document({**head, "rules": [rule for rule in rules if rule["name"] == edit.name]})
         except RuleSyntaxError as error:
             field = str(error.path[-1])
             raise InvalidArgumentError(f"{field}: {error.problem}", field=field) from None
@@ -129,7 +129,9 @@ def _place(
 ) -> tuple[DocumentName, StoredDocument | None]:
     """Return the document that holds the consumer, or else one that has room for it."""
     holders = [
-        document for document in parts if any(e["name"] == edit.name for e in _written(document))
+        document
+        for document in parts
+        if any(consumer["name"] == edit.name for consumer in _written(document))
     ]
     if holders and edit.action == "add":
         raise InvalidArgumentError(
@@ -147,7 +149,11 @@ def _place(
         name = DocumentName(gateway, "consumer", edit.part)
         return name, next((document for document in parts if document.name == name), None)
     half = limits.RULE_DOCUMENT_BYTES_MAX // 2
-    roomy = [e for e in parts if len(_written(e)) < _PER_PART and len(e.text.encode()) < half]
+    roomy = [
+        document
+        for document in parts
+        if len(_written(document)) < _PER_PART and len(document.text.encode()) < half
+    ]
     for holder in holders or roomy:
         return holder.name, holder
     taken = {document.name.part for document in parts}

@@ -207,7 +207,9 @@ async def withheld(registry: Registry, now_ms: int) -> AsyncIterator[Finding]:
             survey = RuleSurvey(store, now_ms / 1000.0)
             statuses = await survey.of_stored(await store.stored(service))
             lapsed = [
-                e.rule for e in statuses if "several-groups" in (s.cause for s in e.shortfalls)
+                status.rule
+                for status in statuses
+                if "several-groups" in (s.cause for s in status.shortfalls)
             ]
             if lapsed:
                 where = f"{service} in {registry.namespace}/{group}"

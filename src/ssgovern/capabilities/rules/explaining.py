@@ -88,7 +88,11 @@ def explain(
 ) -> Explanation:
     """Explain a call of `service`. If `instances` is None, the explanation omits them."""
     # Without a list of instances, only a route's labels show that a dotted name is a service.
-    is_listed = any(e.to or e.split for e in rules.routes) if instances is None else bool(instances)
+    is_listed = (
+        any(route.to or route.split for route in rules.routes)
+        if instances is None
+        else bool(instances)
+    )
     if "." in service and has_own(rules) and not is_listed:
         return _explain_outside(for_outside(rules), service, request)
     return _explain(rules, service, request, instances)
@@ -124,7 +128,9 @@ def _explain(
     steps += _further_steps(steps, rules)
     reached = _ids(instance for way in decision.ways for instance in way.instances)
     failing = sum(way.share for way in decision.ways if not way.instances)
-    closed = [e for e in (*decision.caller_limits, *decision.callee_limits) if e.concurrency == 0]
+    closed = [
+        rule for rule in (*decision.caller_limits, *decision.callee_limits) if rule.concurrency == 0
+    ]
     if closed:
         result = f"{closed[0].id} rejects the call with status {closed[0].answer.status}"
     elif instances is None:

@@ -73,7 +73,9 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
         return _answered(steps, "answer", f"the gateway redirects to {to}", entry.id)
     steps += (ExplainedStep(step, outcome, entry.id) for step, outcome in _forwarding(entry))
     if entry.sides:
-        entry, _ = max(zip(entry.branches, entry.sides, strict=True), key=lambda e: e[1].weight)
+        entry, _ = max(
+            zip(entry.branches, entry.sides, strict=True), key=lambda pair: pair[1].weight
+        )
     inner, query = (
         meaning.forwarded_path(entry, path),
         meaning.filled_query(entry.rewrite_query, entry, path),
@@ -92,7 +94,9 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
     headers |= {n: f"{headers[n]},{v}" if n in headers else v for n, v in edits.add}
     seen = replace(outside, path=unquote(inner), caller="", headers=sent | headers)
     seen.parameters = parameters
-    if own := [e for e in rules.limits if e.at == "callee" and compile_match(e.match)(seen)]:
+    if own := [
+        limit for limit in rules.limits if limit.at == "callee" and compile_match(limit.match)(seen)
+    ]:
         steps += limit_steps("limit", gateway, own)
     return Entrance(Explanation(tuple(steps), ""), entry.forward, replace(seen, caller=gateway))
 
@@ -127,7 +131,9 @@ def _forwarding(entry: EntryRule) -> Iterator[tuple[str, str]]:
         yield "body", f"at most {entry.body_bytes_max:,} bytes; a larger one gets 413"
     if total := sum(side.weight for side in entry.sides):
         pairs = zip(entry.sides, entry.branches, strict=True)
-        shares = ", ".join(f"{100 * side.weight / total:.4g}% to {e.target}" for side, e in pairs)
+        shares = ", ".join(
+            f"{100 * side.weight / total:.4g}% to {rule.target}" for side, rule in pairs
+        )
         yield "weights", f"{shares}; the next steps follow the largest share"
     if entry.sticky:
         yield "sticky", "a cookie keeps the client at the instance that answered first"

@@ -26,7 +26,11 @@ async def gateways_except(
     """Name the recorded gateways that are not among `followers`."""
     features = {feature for follower in followers for feature in follower.features}
     records = await store.registry.get(gateway_records(store.group, gateway), group=GATEWAYS_GROUP)
-    return [f"{e.address} (id {e.id})" for e in records if GATEWAY_ID + e.id not in features]
+    return [
+        f"{instance.address} (id {instance.id})"
+        for instance in records
+        if GATEWAY_ID + instance.id not in features
+    ]
 
 
 def forget_command(store: RuleStore, gateway: str) -> str:
@@ -56,14 +60,21 @@ async def unconfirmed_gateways(
 
 async def _unconfirmed(store: RuleStore, name: DocumentName) -> list[str]:
     items, group = store.registry.configuration, store.group
-    before = {e.session_id for e in (await items.followers(name.item, group=group)).subscribers}
+    before = {
+        subscriber.session_id
+        for subscriber in (await items.followers(name.item, group=group)).subscribers
+    }
     delivery = await items.wait_applied(name.item, group=group, timeout=_ROUND_S, deleted_too=True)
     after = (await items.followers(name.item, group=group)).subscribers
     # The wait is evidence only about the clients that were connected throughout.
     lacking = {
         subscriber.session_id: subscriber for subscriber in (*delivery.lacking, *delivery.rejected)
     }
-    confirmed = [e for e in after if e.connected and e.session_id in before - lacking.keys()]
+    confirmed = [
+        subscriber
+        for subscriber in after
+        if subscriber.connected and subscriber.session_id in before - lacking.keys()
+    ]
     names = await gateways_except(store, name.service, confirmed)
     if names or delivery.complete:
         return names

@@ -43,7 +43,11 @@ async def review(
     context: ReviewContext, changes: Sequence[ItemChange]
 ) -> AsyncIterator[ChangeWarning]:
     """Yield the warnings about rule documents that change together."""
-    changes = [e for e in changes if not (e.after and e.after.author.startswith(ROLLOUT_AUTHOR))]
+    changes = [
+        item_change
+        for item_change in changes
+        if not (item_change.after and item_change.after.author.startswith(ROLLOUT_AUTHOR))
+    ]
     by_service: dict[ServiceKey, list[ItemChange]] = {}
     for change in changes:
         if (name := DocumentName.from_item(change.key.service)) and name.kind in GATEWAY_KINDS:
@@ -57,7 +61,11 @@ async def review(
         if lost := await _lost_in_sentinel(context, change):
             yield ChangeWarning("lost-in-sentinel", lost, change.key.service)
     for group in dict.fromkeys(item_change.key.group for item_change in changes):
-        changed = {e.key.service: _document(e.after) for e in changes if e.key.group == group}
+        changed = {
+            item_change.key.service: _document(item_change.after)
+            for item_change in changes
+            if item_change.key.group == group
+        }
         around, documents = _Surroundings(context, group), [*filter(None, changed.values())]
         others = await around.related(documents, but=[*changed])
         for warning in warnings.of_documents(documents, others):
@@ -211,7 +219,12 @@ class _Surroundings:
             if instances := await self._registry.get(name, group=self._group):
                 for warning in warnings.of_instances(document, instances, now_s):
                     yield warning
-                for entry in (e for rule in entries for e in rule.branches if e.forward == name):
+                for entry in (
+                    entry_rule
+                    for rule in entries
+                    for entry_rule in rule.branches
+                    if entry_rule.forward == name
+                ):
                     for warning in warnings.worded(hazards.of_target(entry, name, instances)):
                         yield warning
             # An outside host or a guarded block never has instances, so absence is no mistake.
@@ -227,7 +240,9 @@ class _Surroundings:
             )
         if document.kind == "alarm" and (empty := await self._empty_namespace(service)):
             yield "empty-namespace", empty
-        alarms = [e for e in document.rules if isinstance(e, AlarmRule) and e.on and e.tell]
+        alarms = [
+            rule for rule in document.rules if isinstance(rule, AlarmRule) and rule.on and rule.tell
+        ]
         if alarms and self._allows("read", service):
             for warning in warnings.of_receivers(alarms, *await self._known_receivers(service)):
                 yield warning

@@ -188,20 +188,20 @@ class _Writer:
         return self.say(Text(f"answer {shown}", f"应答 {shown}"))
 
     def requests(self, match: model.Match, hosts: model.Patterns = ()) -> str:
-        say, one = self.say, self._patterns
+        say, patterns = self.say, self._patterns
         parts = [
             say(text, value)
             for value, text in (
-                (one(match.path), Text("to {}", "路径为 {}")),
-                (one(hosts), Text("at {}", "主机名为 {}")),
-                (one(match.rpc), Text("to the RPC method {}", "RPC 方法为 {}")),
-                (one(match.caller), Text("from {}", "来自 {}")),
+                (patterns(match.path), Text("to {}", "路径为 {}")),
+                (patterns(hosts), Text("at {}", "主机名为 {}")),
+                (patterns(match.rpc), Text("to the RPC method {}", "RPC 方法为 {}")),
+                (patterns(match.caller), Text("from {}", "来自 {}")),
                 (
                     self._labels(match.caller_labels),
                     Text("from callers with {}", "调用方带标签 {}"),
                 ),
-                (one(match.ip), Text("from the addresses {}", "来自地址 {}")),
-                (one(match.lane), Text("in the lane {}", "在泳道 {} 中")),
+                (patterns(match.ip), Text("from the addresses {}", "来自地址 {}")),
+                (patterns(match.lane), Text("in the lane {}", "在泳道 {} 中")),
                 (self._labels(match.headers), Text("with the header {}", "带请求头 {}")),
                 (self._labels(match.query), Text("with the parameter {}", "带查询参数 {}")),
                 (self._labels(match.cookies), Text("with the cookie {}", "带 Cookie {}")),
@@ -214,7 +214,7 @@ class _Writer:
             )
             if value
         ]
-        noun = f"{one(match.method)} {say(Text('requests', '请求'))}".strip()
+        noun = f"{patterns(match.method)} {say(Text('requests', '请求'))}".strip()
         if not parts:
             return noun if match.method else say(Text("all requests", "所有请求"))
         return say(Text(" ".join((noun, *parts)), f"{'、'.join(parts)}的{noun}"))
@@ -225,7 +225,9 @@ class _Writer:
         say, total = self.say, sum(side.weight for side in rule.split)
         if rule.to:
             yield say(Text("send all calls to {}", "全部调用发往{}"), self._instances(rule.to))
-        if sides := [(self._percent(e.weight / total), self._instances(e.to)) for e in rule.split]:
+        if sides := [
+            (self._percent(side.weight / total), self._instances(side.to)) for side in rule.split
+        ]:
             first, *others = (say(Text("{} to {}", "{} 发往{}"), *side) for side in sides)
             yield say(COMMA).join((say(Text(f"send {first}", first)), *others))
         if rule.sticky:
@@ -249,8 +251,8 @@ class _Writer:
         if rule.timeout_s:
             yield say(Text("time out after {}", "{}后超时"), self._time(rule.timeout_s))
         if rule.attempt_timeout_s:
-            each = self._time(rule.attempt_timeout_s)
-            yield Text(f"give each attempt {each}", f"每次尝试最多 {each}")
+            per_attempt = self._time(rule.attempt_timeout_s)
+            yield Text(f"give each attempt {per_attempt}", f"每次尝试最多 {per_attempt}")
         if (retry := rule.retry) and retry.attempts > 1:
             on = [
                 condition
@@ -410,7 +412,9 @@ class _Writer:
 
     def _entry(self, rule: model.EntryRule) -> Iterator[Text | str]:
         say, auth, total = self.say, rule.auth, sum(side.weight for side in rule.sides)
-        targets = [e.target + (e.address.base if e.address else "") for e in rule.branches]
+        targets = [
+            entry.target + (entry.address.base if entry.address else "") for entry in rule.branches
+        ]
         if rule.sides:
             shares = (self._percent(side.weight / total) for side in rule.sides)
             targets = [f"{to} ({part})" for to, part in zip(targets, shares, strict=True)]

@@ -284,8 +284,12 @@ class RuleStore:
     ) -> tuple[ChangeWarning, ...]:
         """Return the node's warnings about stored versions, new documents, and deletions (None)."""
         asked = [
-            reviewed(self.group_of(name), name.item, e.text.encode() if isinstance(e, tuple) else e)
-            for name, e in changes.items()
+            reviewed(
+                self.group_of(name),
+                name.item,
+                document.text.encode() if isinstance(document, tuple) else document,
+            )
+            for name, document in changes.items()
         ]
         is_published = len(asked) == 1 and bool(asked[0].version.version)
         return await self._items.review_versions(asked, is_published=is_published)

@@ -75,9 +75,13 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
 def check_notices(visit: DoctorVisit) -> Iterator[Finding]:
     """Check that the cluster's findings reach somebody, whichever candidate is the controller."""
     able = visit.status.candidates or visit.facts.keys()
-    files = {n: e.notices for n, e in visit.facts.items() if n in able and e.HasField("notices")}
+    files = {
+        n: node.notices for n, node in visit.facts.items() if n in able and node.HasField("notices")
+    }
     names = {node: ", ".join(sorted(file.receivers)) for node, file in files.items()}
-    if problems := {node: "; ".join(e.problems) for node, e in files.items() if e.problems}:
+    if problems := {
+        node: "; ".join(file.problems) for node, file in files.items() if file.problems
+    }:
         problem = f"{named(problems)} cannot use every receiver"
         remedy = "correct the file of telemetry.receivers_file, or the receiver."
         yield Finding("notices", "warning", problem, remedy, by_node(problems), tuple(problems))

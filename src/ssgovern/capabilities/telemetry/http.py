@@ -71,9 +71,9 @@ def _search_stream(
         if context.event_streams.stopping:
             raise ShuttingDownError("this node is stopping")
         request.give_time(limits.HTTP_REQUEST_MS)
-        one = type(query).model_validate(fields)
+        validated = type(query).model_validate(fields)
         page: Document = json.loads(
-            await service.ask_json(context.backend.cluster_client, one, request.reach)
+            await service.ask_json(context.backend.cluster_client, validated, request.reach)
         )
         return page
 

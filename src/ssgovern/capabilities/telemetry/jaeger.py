@@ -187,7 +187,10 @@ def _span_of(
         texts |= {"otel.status_code": "ERROR", "otel.status_description": span.message}
         texts.pop("error", None)
     logs = [(event.time_us, {"event": event.name, **event.attributes}) for event in span.events]
-    logs += [(e.time_us, {**e.attributes, "level": e.level, "message": e.body}) for e in lines]
+    logs += [
+        (line.time_us, {**line.attributes, "level": line.level, "message": line.body})
+        for line in lines
+    ]
     parent = JaegerReference(trace_id=span.trace_id, span_id=span.parent_id)
     links = [JaegerReference(ref_type="FOLLOWS_FROM", **dict(link)) for link in span.links]
     return JaegerSpan(

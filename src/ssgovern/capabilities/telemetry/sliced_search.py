@@ -133,7 +133,9 @@ def joined(kind: str, earlier: Document | None, page: Document) -> Document:
     """Return one answer with the results of the earlier pages and of the next."""
     if earlier is None:
         return page
-    missing = earlier["missing"] + [e for e in page["missing"] if e not in earlier["missing"]]
+    missing = earlier["missing"] + [
+        missing for missing in page["missing"] if missing not in earlier["missing"]
+    ]
     whole = {**page, "until_ms": earlier["until_ms"], "missing": missing}
     if kind != SUMMARY:
         return {**whole, kind: earlier[kind] + page[kind]}

@@ -13,7 +13,9 @@ def parents_of(spans: Sequence[SpanSummary]) -> list[int | None]:
     A server span that has the same id as a client span is that client span's child.
     """
     clients = {span.span_id: index for index, span in enumerate(spans) if span.kind == "client"}
-    by_id = clients | {e.span_id: index for index, e in enumerate(spans) if e.kind != "client"}
+    by_id = clients | {
+        span.span_id: index for index, span in enumerate(spans) if span.kind != "client"
+    }
     return [
         clients[span.span_id]
         if span.kind == "server" and span.span_id in clients

@@ -102,7 +102,9 @@ class Subscriptions(NamedTuple):
         """Find the pairs among `services` in the nodes' answers."""
         clients = [client for response in answers for client in response.clients]
         sessions = {client.session_id for client in clients if client.is_xds}
-        by_xds = pb.ServiceClientsResponse(clients=(e for e in clients if e.session_id in sessions))
+        by_xds = pb.ServiceClientsResponse(
+            clients=(client for client in clients if client.session_id in sessions)
+        )
         return cls(subscribed_pairs(answers, services), subscribed_pairs([by_xds], services))
 
     def unmeasured(self, graph: CallGraph) -> set[tuple[str, str]]:

@@ -98,8 +98,16 @@ async def list_(target: Target, /, text: str, stuck: bool, limit: int) -> None:
         print_json(found.model_dump())
         return
     rows = [
-        (e.id, _state(e), e.pattern, e.name, e.initiator, _time(e.began_ms), e.problem)
-        for e in found.transactions
+        (
+            transaction.id,
+            _state(transaction),
+            transaction.pattern,
+            transaction.name,
+            transaction.initiator,
+            _time(transaction.began_ms),
+            transaction.problem,
+        )
+        for transaction in found.transactions
     ]
     if rows:
         print_table(("ID", "STATE", "PATTERN", "NAME", "INITIATOR", "BEGAN", "PROBLEM"), rows)
@@ -119,11 +127,15 @@ async def show(target: Target, /, id_: str) -> None:
     status = found.status
     facts: dict[str, str | Cell] = {"id": status.id, "state": _state(status)}
     facts |= {"decided by": status.cause, "reason": status.reason}
-    if one := found.unfinished:
-        facts |= {"problem": one.problem, "pattern": one.pattern, "name": one.name}
-        facts |= {"initiator": one.initiator, "began": _time(one.began_ms)}
-        facts |= {"deadline": _time(one.deadline_ms), "trace": one.trace_id}
-        if one.may_have_committed:
+    if unfinished := found.unfinished:
+        facts |= {
+            "problem": unfinished.problem,
+            "pattern": unfinished.pattern,
+            "name": unfinished.name,
+        }
+        facts |= {"initiator": unfinished.initiator, "began": _time(unfinished.began_ms)}
+        facts |= {"deadline": _time(unfinished.deadline_ms), "trace": unfinished.trace_id}
+        if unfinished.may_have_committed:
             facts["caution"] = Cell("it may have committed before: an abort takes that back", "bad")
     print_facts({name: value for name, value in facts.items() if value})
     for branch in found.branches:
@@ -190,12 +202,17 @@ async def unknown(target: Target, /, database: str, since: float, until: float |
     async with _operating(target) as operator:
         lost = await unknown_to(operator, steps)
     if target.json:
-        print_json({"checked": len(steps), "unknown": [e._asdict() for e in lost]})
+        print_json({"checked": len(steps), "unknown": [step._asdict() for step in lost]})
     else:
         if lost:
             rows = [
-                (e.id, str(e.branch), e.state, _time(e.at_ms) if e.at_ms else "in doubt")
-                for e in lost
+                (
+                    step.id,
+                    str(step.branch),
+                    step.state,
+                    _time(step.at_ms) if step.at_ms else "in doubt",
+                )
+                for step in lost
             ]
             print_table(("ID", "BRANCH", "STATE", "AT"), rows)
         checked, count = counted(len(steps), "transaction"), len({step.id for step in lost})

@@ -180,7 +180,11 @@ class Dispatcher:
         """Set what a worker serves. A new offer ends the pauses of its resource's orders."""
         worker = self._workers.setdefault(worker_id, _Worker(worker_id))
         worker.offers = encoded
-        worker.terms = {e.resource: (e.slots, e.lease_ms) for e in offers if e.slots or e.lease_ms}
+        worker.terms = {
+            offer.resource: (offer.slots, offer.lease_ms)
+            for offer in offers
+            if offer.slots or offer.lease_ms
+        }
         patterns = any_lane.replace(",", " ").split()
         routes = {route: None for offer in offers for route in _routes_of(offer, patterns)}
         self._set_routes(worker, routes)

@@ -423,13 +423,15 @@ class Transactions(Part):
         assert self.unfinished_bytes == sum(map(len, self.unfinished.values()))
         locks: dict[tuple[str, str], dict[str, str]] = {}
         for key, encoded in self.unfinished.items():
-            each = pb.Transaction.FromString(encoded)
-            assert each.state not in progress.ENDED, key
-            assert bool(each.stuck) == (key in self.stuck), key
-            for branch in each.branches:
+            transaction = pb.Transaction.FromString(encoded)
+            assert transaction.state not in progress.ENDED, key
+            assert bool(transaction.stuck) == (key in self.stuck), key
+            for branch in transaction.branches:
                 for row in branch.rows:
-                    holders = locks.setdefault((each.namespace, branch.resource), {})
-                    assert holders.setdefault(row, each.id) == each.id, f"{row} has two holders"
+                    holders = locks.setdefault((transaction.namespace, branch.resource), {})
+                    assert holders.setdefault(row, transaction.id) == transaction.id, (
+                        f"{row} has two holders"
+                    )
         assert locks == self.locks
         spelled = {(key[0], name) for key, names in self._spellings.items() for name in names}
         assert spelled == locks.keys()

@@ -61,7 +61,9 @@ class InitiatorRights:
             self.check(_named(transaction.check_resource, transaction.branches))
             return
         # A participant's nested block undoes the whole when it fails.
-        takes_part = not commit and any(self.allows(e.resource) for e in transaction.branches)
+        takes_part = not commit and any(
+            self.allows(branch.resource) for branch in transaction.branches
+        )
         if transaction.owner != self._call.name and not takes_part:
             self.check([_ALL])
 

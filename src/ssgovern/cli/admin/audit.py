@@ -172,17 +172,19 @@ async def _list(
     return EXIT_OK
 
 
-def line_of(each: native_pb2.AuditEntry, who: str = "") -> str:
+def line_of(entry: native_pb2.AuditEntry, who: str = "") -> str:
     """Format an entry as a sentence, with changed lines below it. Escapes control characters."""
-    outcome = toned(each.outcome, "good" if each.outcome == "ok" else "bad", sys.stdout)
+    outcome = toned(entry.outcome, "good" if entry.outcome == "ok" else "bad", sys.stdout)
     # The detail of a request over HTTP begins with its status, which the outcome repeats.
-    detail = each.detail if each.way == "native" else re.sub(r"^\d{3}\b ?", "", each.detail)
-    said = "; ".join(filter(None, (_request(each), changes_in_words(each, "en"), detail)))
+    detail = entry.detail if entry.way == "native" else re.sub(r"^\d{3}\b ?", "", entry.detail)
+    said = "; ".join(filter(None, (_request(entry), changes_in_words(entry, "en"), detail)))
     at = toned(
-        visible(f"({each.way}, from {each.origin or '?'}, node {each.node_id})"), "dim", sys.stdout
+        visible(f"({entry.way}, from {entry.origin or '?'}, node {entry.node_id})"),
+        "dim",
+        sys.stdout,
     )
-    lines = [f"{_when(each.time_ms)}  {outcome}  {visible(f'{who or each.who}: {said}')}  {at}"]
-    for change in shown_changes(each):
+    lines = [f"{_when(entry.time_ms)}  {outcome}  {visible(f'{who or entry.who}: {said}')}  {at}"]
+    for change in shown_changes(entry):
         for sign, text in (("-", change.before), ("+", change.after)):
             if text and (line := LINE.fullmatch(change.name)):
                 lines.append(visible(f"    {line[1]:>4} {sign} {text}"))
@@ -205,22 +207,22 @@ def _when(time_ms: int) -> str:
     return f"{datetime.fromtimestamp(time_ms / 1000.0, UTC).astimezone():%Y-%m-%d %H:%M:%S}"
 
 
-def _document(each: native_pb2.AuditEntry) -> dict[str, object]:
+def _document(entry: native_pb2.AuditEntry) -> dict[str, object]:
     return {
-        "node_id": each.node_id,
-        "number": each.number,
-        "time_ms": each.time_ms,
-        "who": each.who,
-        "origin": each.origin,
-        "way": each.way,
-        "operation": each.operation,
-        "subject": each.subject,
-        "action": each.action,
-        "target": each.target,
-        "outcome": each.outcome,
-        "detail": each.detail,
+        "node_id": entry.node_id,
+        "number": entry.number,
+        "time_ms": entry.time_ms,
+        "who": entry.who,
+        "origin": entry.origin,
+        "way": entry.way,
+        "operation": entry.operation,
+        "subject": entry.subject,
+        "action": entry.action,
+        "target": entry.target,
+        "outcome": entry.outcome,
+        "detail": entry.detail,
         "changes": [
             {"name": field.name, "before": field.before, "after": field.after}
-            for field in each.changes
+            for field in entry.changes
         ],
     }

@@ -62,9 +62,13 @@ async def examine(target: Target, depth: pb.HealthDepth) -> Diagnosis:
     given = await connectivity.reach_all(target, connectivity.given_addresses(target))
     clusters = Counter(result.cluster_id for result in given if not result.failed)
     if not clusters:
-        return Diagnosis([replace(e.finding("given with --server"), level="bad") for e in given])
+        return Diagnosis(
+            [replace(result.finding("given with --server"), level="bad") for result in given]
+        )
     cluster_id = max(clusters, key=lambda cluster: (bool(cluster), clusters[cluster]))
-    servers = [e.address for e in given if not e.failed and e.cluster_id == cluster_id]
+    servers = [
+        result.address for result in given if not result.failed and result.cluster_id == cluster_id
+    ]
     async with connected(replace(target, server=",".join(servers))) as registry:
         found, is_admin = await _ask_nodes(registry, depth)
         status, facts = found.status, facts_of(found.reports)
@@ -82,7 +86,9 @@ async def examine(target: Target, depth: pb.HealthDepth) -> Diagnosis:
         if is_admin and status.nodes:
             found.findings += check_list(status, facts)
             found.findings += await _check_contents(registry, status, found)
-    found.findings = sorted(with_causes(found.findings), key=lambda e: LEVELS.index(e.level))
+    found.findings = sorted(
+        with_causes(found.findings), key=lambda finding: LEVELS.index(finding.level)
+    )
     return found
 
 

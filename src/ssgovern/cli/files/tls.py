@@ -87,13 +87,13 @@ def init(out: Path, hosts: tuple[str, ...], days: int, debug: bool) -> int:  # n
     try:
         authority = _authority(out, now, made)
         for names in hosts:
-            each = [host.strip() for host in names.split(",") if host.strip()]
-            if not each:
+            listed = [host.strip() for host in names.split(",") if host.strip()]
+            if not listed:
                 raise InvalidArgumentError(
                     f"--hosts {names!r}: expected at least one host", field="hosts"
                 )
-            label = _free_label(out, each[0])
-            node = issue(authority, f"node {label}", each, now, server=True, days=days)
+            label = _free_label(out, listed[0])
+            node = issue(authority, f"node {label}", listed, now, server=True, days=days)
             made.append(_write(out, f"node-{label}", node))
         if not (out / "client.pem").exists():
             client = issue(authority, "client", (), now, server=False, days=days)

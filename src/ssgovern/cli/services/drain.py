@@ -107,38 +107,42 @@ def print_warnings(name: str, subscribers: Iterable[Subscriber]) -> None:
         click.echo(f"warning: {visible(name)}: {visible(warning)}: {who}", err=True)
 
 
-def _row(each: Subscriber) -> tuple[str | Cell, ...]:
-    revision = "-" if each.position is None else str(each.position.revision)
+def _row(subscriber: Subscriber) -> tuple[str | Cell, ...]:
+    revision = "-" if subscriber.position is None else str(subscriber.position.revision)
     behind = Cell("", "dim")
-    if each.behind_s:
-        behind = Cell(duration_text(int(each.behind_s * 1000)), "bad" if each.behind_s > 2 else "")
+    if subscriber.behind_s:
+        behind = Cell(
+            duration_text(int(subscriber.behind_s * 1000)), "bad" if subscriber.behind_s > 2 else ""
+        )
     return (
-        Cell(visible(each.client_name + ("?" if each.is_name_guessed else "")), "strong"),
-        visible(each.address),
-        str(each.node_id),
-        each.session_id[:8],
+        Cell(
+            visible(subscriber.client_name + ("?" if subscriber.is_name_guessed else "")), "strong"
+        ),
+        visible(subscriber.address),
+        str(subscriber.node_id),
+        subscriber.session_id[:8],
         revision,
         behind,
-        str(each.version or "-"),
-        Cell(visible(each.rejection), "bad"),
+        str(subscriber.version or "-"),
+        Cell(visible(subscriber.rejection), "bad"),
     )
 
 
-def _document(each: Subscriber) -> dict[str, object]:
+def _document(subscriber: Subscriber) -> dict[str, object]:
     return {
-        "session": each.session_id,
-        "client": each.client_name,
-        "is_name_guessed": each.is_name_guessed,
-        "address": each.address,
-        "node": each.node_id,
-        "says": each.says,
-        "epoch": None if each.position is None else each.position.epoch,
-        "revision": None if each.position is None else each.position.revision,
-        "behind_s": each.behind_s,
-        "connected": each.connected,
-        "version": each.version or None,
-        "rejection": each.rejection or None,
-        "warning": each.warning or None,
+        "session": subscriber.session_id,
+        "client": subscriber.client_name,
+        "is_name_guessed": subscriber.is_name_guessed,
+        "address": subscriber.address,
+        "node": subscriber.node_id,
+        "says": subscriber.says,
+        "epoch": None if subscriber.position is None else subscriber.position.epoch,
+        "revision": None if subscriber.position is None else subscriber.position.revision,
+        "behind_s": subscriber.behind_s,
+        "connected": subscriber.connected,
+        "version": subscriber.version or None,
+        "rejection": subscriber.rejection or None,
+        "warning": subscriber.warning or None,
     }
 
 

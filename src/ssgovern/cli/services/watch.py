@@ -52,10 +52,10 @@ async def watch(target: Target, pattern: str, changes: int | None) -> int:
                         follower.show_list(service, many.instances(service))
                     return await follower.follow(many, changes)
             target = await for_reading(target, registry, name)
-            async with registry.subscribe(name, group=target.group_name) as one:
+            async with registry.subscribe(name, group=target.group_name) as subscription:
                 follower = _Follower(target, (name,))
-                follower.show_list(name, one.instances)
-                return await follower.follow(one, changes)
+                follower.show_list(name, subscription.instances)
+                return await follower.follow(subscription, changes)
 
 
 class _Follower:

@@ -345,7 +345,9 @@ def watched_rules(
     ledger: AlarmLedger, rules: AlarmRules, measured: Collection[RuleKey], skipped_s: int = 0
 ) -> list[WatchedRule]:
     """Describe each alarm rule in force, with its unknown receivers or its lack of data."""
-    fine = Counter(rules.key_of(e.key) for e in ledger.alarms if e.progress.phase == "ok")
+    fine = Counter(
+        rules.key_of(alarm.key) for alarm in ledger.alarms if alarm.progress.phase == "ok"
+    )
     found = []
     for key, rule in rules.in_force(ledger.through_ms):
         unknown = ", ".join(receiver for receiver in rule.tell if receiver not in ledger.receivers)

@@ -166,7 +166,11 @@ class AppMetricReader:
     def _unsure(self, found: AppMetricList) -> set[str]:
         """Return the services whose figures would be wrong, and note the reasons."""
         name = self._when.name
-        dropped = {e.service for e in found.dropped if e.what != ANY_METRIC or e.why == "storage"}
+        dropped = {
+            loss.service
+            for loss in found.dropped
+            if loss.what != ANY_METRIC or loss.why == "storage"
+        }
         for service in sorted(dropped):
             self.limits_hit.append(AlarmSentence.DROPPED(name, service))
         others = {

@@ -204,4 +204,6 @@ def _comment_start(hold: SwitchHold, *, on: bool) -> str:
 
 def _is_on(compiled: bytes, hold: SwitchHold) -> bool:
     document = read_canonical(compiled).document
-    return document is not None and any(e.on and e.id == hold.rule_id for e in document.rules)
+    return document is not None and any(
+        rule.on and rule.id == hold.rule_id for rule in document.rules
+    )

@@ -188,7 +188,9 @@ class AlarmEvaluator:
     def _list_receivers(self, ledger: AlarmLedger) -> None:
         known = self._known.receivers
         ledger.receivers = sorted(known)
-        ledger.receiver_namespaces = {n: e.namespaces for n, e in known.items() if e.namespaces}
+        ledger.receiver_namespaces = {
+            n: receiver.namespaces for n, receiver in known.items() if receiver.namespaces
+        }
 
     # --- taking over -----------------------------------------------------------------------
 
@@ -280,7 +282,11 @@ class AlarmEvaluator:
             self._change_problems = [AlarmSentence.NO_CHANGES(why)]
 
     async def _add_changes(self, ledger: AlarmLedger, last_id: int, now_ms: int) -> None:
-        new = [e for e in ledger.events if e.id > last_id and e.id == e.episode]
+        new = [
+            alarm_event
+            for alarm_event in ledger.events
+            if alarm_event.id > last_id and alarm_event.id == alarm_event.episode
+        ]
         new = [
             alarm_event
             for alarm_event in new
@@ -431,7 +437,9 @@ def _fitting_content(ledger: AlarmLedger) -> bytes:
 def _urgent_part(ledger: AlarmLedger) -> object:
     sendables: list[Sendable] = [*ledger.events, *ledger.notices]
     messages = [
-        (e.id, message.status, message.attempts) for e in sendables for message in e.messages
+        (sendable.id, message.status, message.attempts)
+        for sendable in sendables
+        for message in sendable.messages
     ]
     holds = [(hold.rule_id, hold.stage, hold.calm_since_ms, hold.problem) for hold in ledger.holds]
     rules = [(rule.service, rule.name, rule.problem, rule.has_gap) for rule in ledger.rules]

@@ -29,7 +29,9 @@ class InstanceCounts:
         for service in await registry.services():
             if service.service in wanted or not wanted:
                 by_name[service.service] |= {service}
-        known = self._known = {e: self._known[e] for e in by_name.values() if e in self._known}
+        known = self._known = {
+            key: self._known[key] for key in by_name.values() if key in self._known
+        }
         for name, groups in by_name.items():
             if groups not in known:
                 known[groups] = await _count(registry, name, groups)
@@ -41,7 +43,10 @@ async def _count(registry: Registry, name: str, groups: Collection[ServiceSummar
     is_interface = name.startswith(PROVIDERS)
     if listed == sum(service.instances for service in groups) and (listed < 2 or is_interface):
         return listed
-    read = [await registry.get(name, group=group) for group in sorted(e.group for e in groups)]
+    read = [
+        await registry.get(name, group=group)
+        for group in sorted(service.group for service in groups)
+    ]
     counted = [instance for instances in read for instance in instances if _is_counted(instance)]
     return len(counted) if is_interface else count_processes(counted)
 

@@ -30,7 +30,9 @@ class LaneMembers:
         """Return the lanes by service and instance. Telemetry names one by its id or address."""
         await self._labels.refresh(registry, now_ms / 1000)
         listed = await registry.services() if self._labels.has_lanes else []
-        known = self._instances = {e: self._instances[e] for e in listed if e in self._instances}
+        known = self._instances = {
+            service: self._instances[service] for service in listed if service in self._instances
+        }
         for summary in listed:
             if summary not in known:
                 known[summary] = await registry.get(summary.service, group=summary.group)

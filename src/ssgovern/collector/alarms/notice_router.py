@@ -22,7 +22,11 @@ _BY_DEFAULT = ("rollouts",)
 
 def wanted_kinds(receivers: Iterable[AlarmReceiver]) -> list[str]:
     """Return the kinds of notices that any of the receivers may get."""
-    kinds = {k for e in receivers for k in (_BY_DEFAULT if e.notices is None else e.notices)}
+    kinds = {
+        k
+        for receiver in receivers
+        for k in (_BY_DEFAULT if receiver.notices is None else receiver.notices)
+    }
     # The controller sends the cluster's findings itself.
     return sorted(kinds - {KIND})
 

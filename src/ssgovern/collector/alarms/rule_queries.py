@@ -83,7 +83,9 @@ async def measure(
         for start_ms in starts_ms:
             found[start_ms][namespace] = IntervalData(start_ms + STEP_S * 1000)
         try:
-            if counted := {k: e for k, e in needed.items() if k.metric == "instances"}:
+            if counted := {
+                k: conditions for k, conditions in needed.items() if k.metric == "instances"
+            }:
                 # The registry knows only the present, so this counts for the latest interval only.
                 names = {*_services_of(counted)}
                 found[starts_ms[-1]][namespace].instances = await instances(namespace, names)
@@ -94,13 +96,19 @@ async def measure(
                 found[start_ms][namespace].lanes = members
                 measurer = _IntervalMeasurer(ask, namespace, found[start_ms][namespace])
                 await measurer.add_calls(
-                    {k: e for k, e in needed.items() if k.metric in readings.OF_CALLS}
+                    {
+                        k: conditions
+                        for k, conditions in needed.items()
+                        if k.metric in readings.OF_CALLS
+                    }
                 )
                 await measurer.add_samples(needed, held.setdefault(namespace, HeldSamples()))
-                await measurer.add_logs([e for e in needed if e.metric == readings.ERROR_LOGS])
+                await measurer.add_logs(
+                    [condition for condition in needed if condition.metric == readings.ERROR_LOGS]
+                )
                 if (starts_ms[-1] - start_ms) % _CATCH_UP_STEP_MS == 0:
                     await measurer.add_app_metrics(
-                        {k: e for k, e in needed.items() if k.metric in STATS}
+                        {k: conditions for k, conditions in needed.items() if k.metric in STATS}
                     )
                 if start_ms == starts_ms[-1] and any(key[0] == namespace for key in for_switches):
                     await measurer.add_marking()
@@ -174,14 +182,18 @@ class _IntervalMeasurer:
 
     async def add_calls(self, needed: Needed) -> None:
         interval = self._interval
-        for (on, lane, marked), some in grouped(needed, lambda e: (e.on, e.lane, e.marked)).items():
+        for (on, lane, marked), some in grouped(
+            needed, lambda condition: (condition.on, condition.lane, condition.marked)
+        ).items():
             calls = interval.calls if marked else interval.unmarked_calls
             await self._add_windows(
                 on, lane, {condition: needed[condition] for condition in some}, calls
             )
         interval.is_complete = bool(needed) and not self.problems
         window_s = max((readings.windows_s(condition)[-1] for condition in needed), default=0)
-        for name in dict.fromkeys(n for e in needed for n in readings.OF_RULES.get(e.metric, ())):
+        for name in dict.fromkeys(
+            n for condition in needed for n in readings.OF_RULES.get(condition.metric, ())
+        ):
             fields = {"name": name, "points": _POINTS_MAX}
             found = await self._query(queries.SampleSeriesQuery, 1000 * window_s, **fields)
             interval.of_rules[name] = [series for series in found.series if series.name == name]
@@ -254,7 +266,9 @@ class _IntervalMeasurer:
 
     async def add_app_metrics(self, needed: Needed) -> None:
         interval = self._interval
-        for when, service in ((k, e) for k, some in needed.items() for e in sorted(some)):
+        for when, service in (
+            (k, condition) for k, some in needed.items() for condition in sorted(some)
+        ):
             reader = AppMetricReader(self._ask, self._namespace, service, when, interval)
             try:
                 interval.app_metrics.setdefault(when, {}).update(await reader.read())
@@ -287,12 +301,18 @@ class _IntervalMeasurer:
             await self._add_machine_lanes()
         processes: dict[Subject, list[LatestSample]] = defaultdict(list)
         window_ms = held.begin(of_processes, interval.end_ms)
-        for is_for_all, names in grouped(of_processes, lambda e: EVERY in of_processes[e]).items():
-            named = set() if is_for_all else {e for name in names for e in of_processes[name]}
+        for is_for_all, names in grouped(
+            of_processes, lambda name: EVERY in of_processes[name]
+        ).items():
+            named = (
+                set()
+                if is_for_all
+                else {process for name in names for process in of_processes[name]}
+            )
             focus = {"names": names, "services": sorted(named)}
             for runtime in (await self._query(queries.RuntimesQuery, window_ms, focus)).runtimes:
                 processes[runtime.service, runtime.instance] += [
-                    e for e in runtime.samples if e.name in names
+                    sample for sample in runtime.samples if sample.name in names
                 ]
         interval.processes = held.add(processes, interval.end_ms, is_complete=not self.problems)
 

@@ -121,7 +121,8 @@ def cut_span(encoded: bytes, check: CheckCount) -> bytes:
     span.parent_span_id = span.parent_span_id[:8]
     span.status.message = short(span.status.message)
     links = [
-        Span.Link(trace_id=e.trace_id[:16], span_id=e.span_id[:8]) for e in span.links[:_LINKS_MAX]
+        Span.Link(trace_id=link.trace_id[:16], span_id=link.span_id[:8])
+        for link in span.links[:_LINKS_MAX]
     ]
     del span.links[:]
     span.links.extend(links)
@@ -234,7 +235,11 @@ def _of_resource(resource: Resource, encoded: bytes, check: CheckCount) -> Resou
         instance = f"{registered}#{pid}" if pid else registered
     # The resources of a Collector's receivers may differ in nothing but their pod.
     is_named = first("telemetry.sdk.name") and first("service.instance.id", "host.name")
-    own = sorted(e for e in texts.items() if not (is_named and e[0].startswith(_ADDED_ON_THE_WAY)))
+    own = sorted(
+        entry
+        for entry in texts.items()
+        if not (is_named and entry[0].startswith(_ADDED_ON_THE_WAY))
+    )
     return ResourceFields(
         first("ssg.namespace"),
         "" if is_production else _NOT_IN_NAMES.sub("-", service_name(environment)),

@@ -39,7 +39,11 @@ def under_registered_id(
     their sender may write for the service.
     """
     key = emitter.namespace, emitter.service, emitter.instance
-    texts = {e.key: short(e.value.string_value) for e in stated if e.key in (MARK, _COUNTED)}
+    texts = {
+        attribute.key: short(attribute.value.string_value)
+        for attribute in stated
+        if attribute.key in (MARK, _COUNTED)
+    }
     earlier = marks = book.marks.get(key)
     if texts.get(MARK):
         marks = texts[MARK], texts.get(_COUNTED, "").replace(",", " ").split(), batch.now_ms

@@ -147,7 +147,11 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
         is_timed = is_timed and first_us > 0
         first, sifted = len(batch.logs), records if batch.skips_ordinary else ()
         # A line without a level may turn out to be an error.
-        notable = {e.trace_id for *_, e in sifted if not 0 < e.severity_number < log_text.ERROR}
+        notable = {
+            log_record.trace_id
+            for *_, log_record in sifted
+            if not 0 < log_record.severity_number < log_text.ERROR
+        }
         for time_ns, seen_ns, logger, record in records:
             if sifted and _is_ordinary(record, notable):
                 time_us = batch.time_us(emitter, "logs", time_ns // 1000 or batch.now_ms * 1000)

@@ -158,22 +158,30 @@ def _add_counts(
             batch.add_signs((*at, sign, int(CallView.CALLER)), histogram)
 
 
-def _add_rule(each: pb.ReportedRule, emitter: Emitter, skew_ms: int, batch: TelemetryBatch) -> None:
-    counted = each.passed, each.refused, each.failed, each.completed, each.completed_ms
+def _add_rule(
+    reported: pb.ReportedRule, emitter: Emitter, skew_ms: int, batch: TelemetryBatch
+) -> None:
+    counted = (
+        reported.passed,
+        reported.refused,
+        reported.failed,
+        reported.completed,
+        reported.completed_ms,
+    )
     if max(counted) > _COUNT_MAX:
         batch.lose(emitter, "samples", "invalid")
         return
     name = RuleName(
         emitter.namespace,
-        service_name(each.callee) or emitter.service,
+        service_name(reported.callee) or emitter.service,
         emitter.service,
-        "caller" if each.callee else "callee",
-        short(each.source),
-        each.rule[: limits.TELEMETRY_RULE_CHARS_MAX],
-        each.resource[: limits.TELEMETRY_RULE_CHARS_MAX],
-        short(each.resource_type),
+        "caller" if reported.callee else "callee",
+        short(reported.source),
+        reported.rule[: limits.TELEMETRY_RULE_CHARS_MAX],
+        reported.resource[: limits.TELEMETRY_RULE_CHARS_MAX],
+        short(reported.resource_type),
     )
-    time_us = batch.time_us(emitter, "samples", (each.time_ms + skew_ms) * 1000)
+    time_us = batch.time_us(emitter, "samples", (reported.time_ms + skew_ms) * 1000)
     batch.rules.append((name, time_us // 1_000_000, counted))
 
 

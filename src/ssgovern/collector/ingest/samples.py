@@ -114,7 +114,9 @@ def read_metrics(
         count = sum(len(points.data_points) or 1 for *_, points in metrics)
         if not batch.admits(sender, "samples", count):
             continue
-        marked = next((e[-1].data_points[-1:] for e in metrics if e[1].name == MARK), ())
+        marked = next(
+            (metric[-1].data_points[-1:] for metric in metrics if metric[1].name == MARK), ()
+        )
         stated = marked[0].attributes if marked else ()
         emitter, counted = under_registered_id(sender, book, batch, stated)
         deltas = [entry[-1] for entry in metrics if _is_delta(entry[2], entry[-1])]

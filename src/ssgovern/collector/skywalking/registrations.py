@@ -96,7 +96,11 @@ class RegistryCopy:
 
     async def prepare(self, namespaces: Iterable[str]) -> None:
         """Wait for a short time if one of these namespaces is asked for the first time."""
-        new = [e for e in namespaces if self.index(e) is _EMPTY and e not in self._wanted_s]
+        new = [
+            namespace
+            for namespace in namespaces
+            if self.index(namespace) is _EMPTY and namespace not in self._wanted_s
+        ]
         if new and len(self._wanted_s) < limits.NAMESPACES_MAX:
             self._is_due.set()
             self._is_read.clear()
@@ -141,7 +145,10 @@ class RegistryCopy:
                 instances = await registry.get(service.service, group=service.group)
                 known = (
                     service.revision,
-                    [RegisteredPlace(e.host, e.port, version_of(e)) for e in instances],
+                    [
+                        RegisteredPlace(instance.host, instance.port, version_of(instance))
+                        for instance in instances
+                    ],
                 )
             listed[service.key] = known
         return last if listed == last.listed else NamespaceIndex(listed)

@@ -164,9 +164,15 @@ def _signs_of(batches: Sequence[TelemetryBatch]) -> dict[SignKey, int]:
         for key, count in batch.signs.items():
             signs[key] += count
     lines = Counter(
-        (row[TIME_US] // (INTERVAL_S * 10**6), row[EMITTER]) for e in batches for row in e.logs
+        (row[TIME_US] // (INTERVAL_S * 10**6), row[EMITTER])
+        for telemetry_batch in batches
+        for row in telemetry_batch.logs
     )
-    lines.update((at // (INTERVAL_S * 10**6), id_) for e in batches for at, id_ in e.counted_lines)
+    lines.update(
+        (at // (INTERVAL_S * 10**6), id_)
+        for telemetry_batch in batches
+        for at, id_ in telemetry_batch.counted_lines
+    )
     for (interval, emitter_id), count in lines.items():
         sender = emitters[emitter_id]
         instance = sender.namespace, sender.service, sender.served_as, sender.version
@@ -286,7 +292,12 @@ class CountStore:
             self._serial += 1
             calls = self._columns(self._numbered_calls(batches))
             attempts = self._columns(self._numbered_attempts(batches, now_s))
-            samples = [row for e in batches if e.samples for row in self._sample_rows(e, totals)]
+            samples = [
+                row
+                for batch in batches
+                if batch.samples
+                for row in self._sample_rows(batch, totals)
+            ]
             rules = [row for batch in batches if batch.rules for row in self._rule_rows(batch)]
             lost, signs = Counter(losses), _signs_of(batches)
             for loss, count in chain.from_iterable(batch.losses.items() for batch in batches):
@@ -304,7 +315,9 @@ class CountStore:
             self.database.append("losses", [(now_s, *name, n) for name, n in lost.items()])
             self._append(connection, "receipts", (int, bytes, int), columns)
             self._rename(connection, renames)
-            self._rename_instances(connection, [e for b in batches for e in b.renamed.items()])
+            self._rename_instances(
+                connection, [entry for b in batches for entry in b.renamed.items()]
+            )
             first_s = min(calls.time_s, default=math.inf)
             if first_s < self._marks.get(FIRST_CALL, math.inf):
                 self._set_mark(connection, FIRST_CALL, int(first_s))
@@ -462,7 +475,7 @@ class CountStore:
     ) -> None:
         marks = {f"{_DOWN}{until_s}": since_s for since_s, until_s in outages}
         connection.begin()
-        for name in [e for e in self._marks if e.startswith(_DOWN) and e not in marks]:
+        for name in [mark for mark in self._marks if mark.startswith(_DOWN) and mark not in marks]:
             connection.execute("delete from marks where name = ?", [name])
             del self._marks[name]
         for name, value in (marks.items() | {(_ALIVE, now_s)}) - self._marks.items():

@@ -25,13 +25,19 @@ JournalEntry = tuple[TelemetryDelivery, int]
 """A request, and the time of its arrival in milliseconds."""
 
 
-def encode_entry(each: TelemetryDelivery, at_ms: int) -> tuple[bytes, bytes]:
+def encode_entry(delivery: TelemetryDelivery, at_ms: int) -> tuple[bytes, bytes]:
     """Return an entry in two pieces, so that its body is not copied."""
-    patterns = None if each.writable is None else each.writable.patterns
-    fields = each.signal, each.namespace, patterns, each.sender, each.is_samples_only
+    patterns = None if delivery.writable is None else delivery.writable.patterns
+    fields = (
+        delivery.signal,
+        delivery.namespace,
+        patterns,
+        delivery.sender,
+        delivery.is_samples_only,
+    )
     header = json.dumps((*fields, at_ms)).encode()
-    checksum = zlib.crc32(each.body, zlib.crc32(header))
-    return _HEAD.pack(checksum, len(header), len(each.body)) + header, each.body
+    checksum = zlib.crc32(delivery.body, zlib.crc32(header))
+    return _HEAD.pack(checksum, len(header), len(delivery.body)) + header, delivery.body
 
 
 def decode_entries(content: bytes) -> tuple[list[JournalEntry], int]:

@@ -82,7 +82,10 @@ def severities(term: SearchTerm) -> range | None:
     if term.field != "level" or not (severity := severity_of(term.value)):
         return None
     bounds = [*SEVERITIES.values(), 25]
-    return range(max(e for e in bounds if e <= severity), min(e for e in bounds if e > severity))
+    return range(
+        max(bound for bound in bounds if bound <= severity),
+        min(bound for bound in bounds if bound > severity),
+    )
 
 
 def trace_id(term: SearchTerm) -> str:

@@ -90,7 +90,11 @@ class MetricStore:
         """
         with self.database.writing() as connection:
             places, count = self._places, 0
-            unseen = [e for e in batches if e.metrics and not self._digests.get(e.digest)]
+            unseen = [
+                telemetry_batch
+                for telemetry_batch in batches
+                if telemetry_batch.metrics and not self._digests.get(telemetry_batch.digest)
+            ]
             receipts = [
                 (telemetry_batch.now_ms // 1000, telemetry_batch.digest, 0)
                 for telemetry_batch in unseen

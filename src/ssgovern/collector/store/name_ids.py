@@ -94,10 +94,12 @@ class NameNumbers:
         self.since_s = since_s
         long_s, short_s = limits.TELEMETRY_CALLS_IDLE_S, limits.TELEMETRY_SAMPLES_IDLE_S
         self._calls = NameTable[CallKey](
-            places, long_s, lambda e: (e[0], own_service(CallName(*e)))
+            places, long_s, lambda name: (name[0], own_service(CallName(*name)))
         )
         self._attempts = NameTable[AttemptName](places, long_s, lambda entry: entry[:2])
-        self._rules = NameTable[RuleName](places, long_s, lambda e: (e.namespace, e.counted_by))
+        self._rules = NameTable[RuleName](
+            places, long_s, lambda name: (name.namespace, name.counted_by)
+        )
         self._samples = NameTable[SampleName](
             places, short_s, lambda name: (name.namespace, name.service or name.machine)
         )

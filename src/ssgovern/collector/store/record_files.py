@@ -140,7 +140,9 @@ class RecordFiles:
     def history(self) -> RecordHistory:
         files = self.attached
         return RecordHistory(
-            oldest_record_ms=min((e.first_us // 1000 for e in files if e.last_us), default=0),
+            oldest_record_ms=min(
+                (file.first_us // 1000 for file in files if file.last_us), default=0
+            ),
             fitting_hours=self._fitting_hours,
             is_thinning=self._is_thinned,
             thinned_until_ms=max((-(-file.thinned_us // 1000) for file in files), default=0),
@@ -152,7 +154,9 @@ class RecordFiles:
         known = {file.order: file for file in self.attached}
         names = filter(None, (_NAME.fullmatch(path.name) for path in self._directory.iterdir()))
         orders = sorted((int(match[1]), -int(match[2] or 0)) for match in names)
-        return [known.get(e) or RecordFile(self._directory, e[0], -e[1]) for e in orders]
+        return [
+            known.get(order) or RecordFile(self._directory, order[0], -order[1]) for order in orders
+        ]
 
     def _attach_all(self, connection: Connection) -> None:
         self._directory.mkdir(exist_ok=True)

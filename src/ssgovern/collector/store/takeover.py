@@ -55,7 +55,9 @@ def _add_rows(connection: Connection, source: Database, origin: str) -> None:
         "select table_name, list(column_name) from duckdb_columns() where database_name = 'old'"
         " and table_name not in ('marks', 'receipts') group by all"
     ).fetchall()
-    ids = " union all ".join(f"select max(id) as id from {e}" for e, has in tables if "id" in has)
+    ids = " union all ".join(
+        f"select max(id) as id from {table}" for table, has in tables if "id" in has
+    )
     [(last_id,)] = connection.execute(f"select coalesce(max(id), 0) from ({ids})").fetchall()
     changed = {"id": f"id + {last_id} as id", "serial": "0 as serial"}
     for table, columns in tables:

@@ -174,14 +174,22 @@ class RecordThinning:
             if victims := largest_owners(sum(owners.values(), Counter())):
                 return next(owner for owner in owners if victims & owners[owner].keys()), victims
         finished = list(sizes)[:-1]
-        return next((e for e in finished if not e.generation and e.rows.total()), None), None
+        return next(
+            (file for file in finished if not file.generation and file.rows.total()), None
+        ), None
 
     def _count(self, connection: Connection) -> dict[RecordFile, Counter[int]]:
         """Return the rows of each owner in each thinned file, oldest first."""
         known, self._owners = self._owners, {}
-        for file in (e for e in self._files.attached if e.generation and not e.is_emptied):
+        for file in (
+            record_file
+            for record_file in self._files.attached
+            if record_file.generation and not record_file.is_emptied
+        ):
             if (owners := known.get(file)) is None:
-                rows = " union all ".join(f"select owner from {file.alias}.{e}" for e in TABLES)
+                rows = " union all ".join(
+                    f"select owner from {file.alias}.{table}" for table in TABLES
+                )
                 sql = f"select owner, count(*) from ({rows}) group by owner"
                 owners = Counter(dict(connection.execute(sql).fetchall()))
             self._owners[file] = owners
@@ -231,7 +239,11 @@ class RecordThinning:
     def _target_for(self, connection: Connection, source: RecordFile) -> RecordFile:
         """Return the thinned file before the source if it has room, or else a new one."""
         files = self._files
-        earlier = [e for e in files.attached if e.order < source.order and not e.is_emptied]
+        earlier = [
+            record_file
+            for record_file in files.attached
+            if record_file.order < source.order and not record_file.is_emptied
+        ]
         for file in (record_file for record_file in earlier[-1:] if record_file.generation):
             is_near = source.begun_s < file.begun_s + files.period_s
             has_room = is_near and file.size_bytes < files.file_bytes_max

@@ -465,9 +465,11 @@ def _converted(role: Role) -> Role:
         group, _, name = (
             grant.service if "/" in grant.service else f"{ANY}/{grant.service}"
         ).partition("/")
-        if actions := tuple(e for e in OF_SERVICES if e in grant.actions):
+        if actions := tuple(service for service in OF_SERVICES if service in grant.actions):
             grants.append(replace(grant, actions=actions))
-        if (actions := tuple(e for e in OF_ITEMS if e in grant.actions)) and name[:1] != "@":
+        if (actions := tuple(item for item in OF_ITEMS if item in grant.actions)) and name[
+            :1
+        ] != "@":
             name = NOT_OWN + name if name.startswith(ANY) else name
             grants.append(Grant(grant.namespace, f"{group}/{name}", actions))
     # An admin may have given an imported user one of our own roles too.

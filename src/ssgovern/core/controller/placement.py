@@ -66,8 +66,8 @@ def shares(
         sizes = [len(nodes) for nodes in of_zone]
         loads = _divided(zone_load, sizes=sizes, least=0, most=[shards] * len(sizes))
         for nodes, load in zip(of_zone, loads, strict=True):
-            each = load / len(nodes)
-            result |= dict.fromkeys(nodes, Share(each.__floor__(), each.__ceil__()))
+            average = load / len(nodes)
+            result |= dict.fromkeys(nodes, Share(average.__floor__(), average.__ceil__()))
     return result
 
 

@@ -107,8 +107,10 @@ def sentences(
         if isinstance(outcome, SsGovernError) or not outcome.records:
             continue
         if isinstance(request, InSyncRequest | Resigned):
-            one = named([request.shard], "shard")
-            shards.setdefault(outcome.sentence.replace(one, _SHARDS, 1), []).append(request.shard)
+            named_shard = named([request.shard], "shard")
+            shards.setdefault(outcome.sentence.replace(named_shard, _SHARDS, 1), []).append(
+                request.shard
+            )
         else:
             shards.setdefault(outcome.sentence, [])
     return [

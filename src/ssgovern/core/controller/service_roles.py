@@ -100,7 +100,10 @@ def needs_of(key: ServiceKey, role: Role) -> ServiceNeeds:
 def grant_lines(role: Role, before: Role | None) -> list[str]:
     """Spell a role's grants as `--grant` does; `+` and `-` mark the changes to an existing role."""
     new, old = (
-        [f"{e.namespace} {e.service} {','.join(sorted(e.actions))}" for e in variant.grants]
+        [
+            f"{grant.namespace} {grant.service} {','.join(sorted(grant.actions))}"
+            for grant in variant.grants
+        ]
         for variant in (role, before or role)
     )
     kept_or_added = [f"{' ' if line in old else '+'} {line}" for line in new]

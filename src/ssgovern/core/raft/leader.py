@@ -280,7 +280,7 @@ class Leader:
         if index <= before or not self._may_count(index):
             return
         log.commit_to(index)
-        self.uncommitted_bytes -= sum(e.size_bytes for e in log.entries(before + 1, index))
+        self.uncommitted_bytes -= sum(entry.size_bytes for entry in log.entries(before + 1, index))
         self._needs_flush = True
         self._release_reads()
         if log.config_index <= index:
@@ -409,8 +409,10 @@ class Leader:
         waiting = log.entries(log.commit + 1, log.last_index)
         size_bytes = sum(entry.size_bytes for entry in waiting)
         assert self.uncommitted_bytes == size_bytes, f"{self.uncommitted_bytes} != {size_bytes}"
-        assert all(e.term <= state.term for e in waiting), f"an entry of a later term: {log!r}"
-        changes = [e for e in waiting if isinstance(e.payload, RaftConfig)]
+        assert all(entry.term <= state.term for entry in waiting), (
+            f"an entry of a later term: {log!r}"
+        )
+        changes = [entry for entry in waiting if isinstance(entry.payload, RaftConfig)]
         # Several changes may seem to be uncommitted at a new leader, because it does not yet know
         # which of the inherited entries are committed.
         assert len(changes) <= 1 or log.commit < self.term_start, (

@@ -716,7 +716,9 @@ class ShardState(Topics[Service]):
             part.validate(now)
         count = 0
         for key, service in self.services.items():
-            assert service.available == sum(e.available for e in service.instances.values())
+            assert service.available == sum(
+                instance.available for instance in service.instances.values()
+            )
             assert service.size_bytes == sum(map(service.bytes_of, service.instances.values()))
             for instance_id, entry in service.instances.items():
                 assert entry.id == instance_id

@@ -43,7 +43,9 @@ class GatewayLayout:
         entries = (*rules.entries, *in_force.entries)
         self._credentials.want(replace(rules, entries=entries))
         branches = (rule for entry in entries for rule in entry.branches)
-        self._servers = {e.target: _instance_at(e.address) for e in branches if e.address}
+        self._servers = {
+            entry.target: _instance_at(entry.address) for entry in branches if entry.address
+        }
         self._hosts.follow(self._on_change, self._servers.values())
         return services_named(rules)
 
@@ -58,7 +60,9 @@ class GatewayLayout:
         branches = (rule for entry in steering.rules.entries for rule in entry.branches)
         servers = {
             name: compile_server(steering.compiler, entry, resolved)
-            for name, entry in {callee_of(e): e for e in branches if e.address}.items()
+            for name, entry in {
+                callee_of(entry): entry for entry in branches if entry.address
+            }.items()
             if (resolved := self._hosts.resolved([self._servers[entry.target]]))
         }
         made = compile_gateway(

@@ -65,7 +65,7 @@ def _networks(
     if param.name == "trusted_proxies" and given == _NO_PROXIES:
         return given
     try:
-        return tuple(dict.fromkeys(str(network_in(e, strict=False)) for e in given))
+        return tuple(dict.fromkeys(str(network_in(network, strict=False)) for network in given))
     except ValueError as error:
         raise click.BadParameter(f"{error}; an example is 10.0.0.0/8", ctx, param) from None
 

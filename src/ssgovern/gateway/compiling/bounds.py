@@ -26,10 +26,14 @@ def with_few_headers(rules: RuleSet) -> tuple[RuleSet, list[str]]:
         faults.append(f"a proxy sends only {HEADERS_MAX} of the headers of {rule}: use fewer")
         return replace(answer, headers=answer.headers[:HEADERS_MAX])
 
-    switches = tuple(replace(e, answer=few(e.answer, e.id)) for e in rules.switches)
+    switches = tuple(
+        replace(switch, answer=few(switch.answer, switch.id)) for switch in rules.switches
+    )
     routes = tuple(
-        replace(e, fault=replace(e.fault, answer=few(e.fault.answer, e.id))) if e.fault else e
-        for e in rules.routes
+        replace(route, fault=replace(route.fault, answer=few(route.fault.answer, route.id)))
+        if route.fault
+        else route
+        for route in rules.routes
     )
     return replace(rules, switches=switches, routes=routes), faults
 

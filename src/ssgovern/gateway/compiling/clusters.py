@@ -89,7 +89,9 @@ class ServiceClusters:
             for instance in instances
             if parse_address(without_brackets(instance.host))
         ]
-        self._server_names = sorted({self._server_name(e.instance) for e in self._upstreams} - {""})
+        self._server_names = sorted(
+            {self._server_name(upstream.instance) for upstream in self._upstreams} - {""}
+        )
         self._map = LaneMap(service, self._upstreams, lanes)
         populated = (name for name, found in self._map.members.items() if found)
         self.lanes = sorted({*self._map.strict, *populated})
@@ -226,7 +228,7 @@ class ServiceClusters:
         groups: dict[tuple[int, int, str], list[Resource]] = {}
         # gRPC rejects a list that has an address twice.
         for _, instance in sorted(
-            {str(Address(e.host, e.port).folded): e for e in members}.items()
+            {str(Address(member.host, member.port).folded): member for member in members}.items()
         ):
             weight = max(1, round(instance.weight / heaviest * _HEAVIEST))
             priority = int(bool(zone) and instance.zone != zone)
@@ -236,7 +238,7 @@ class ServiceClusters:
             apart = ""
             if others and self._proxy.kind != "grpc":
                 member["endpoint"]["additional_addresses"] = [
-                    _address(e, instance.port) for e in others
+                    _address(host, instance.port) for host in others
                 ]
                 # Envoy reads these again for a known endpoint only if its locality changes.
                 apart = f"-{digest(others)}"

@@ -128,7 +128,9 @@ def _one_of(header: str, patterns: list[str], is_path: bool) -> HeaderTest:
         return HeaderTest(header, *forms[0], fits_empty)
     spelled = {"exact": "{}", "prefix": "{}(?s:.*)", "suffix": "(?s:.*){}"}
     choices = [spelled[how].format(re.escape(v)) if how in spelled else v for how, v in forms]
-    return HeaderTest(header, "safe_regex", "|".join(f"(?:{e})" for e in choices), fits_empty)
+    return HeaderTest(
+        header, "safe_regex", "|".join(f"(?:{choice})" for choice in choices), fits_empty
+    )
 
 
 def _form(
@@ -301,7 +303,9 @@ def answer_fields(answer: CannedAnswer) -> Resource:
     return {
         "direct_response": {"status": answer.status, **body},
         # Envoy would reject the whole table for `host`, which means nothing in a response.
-        "response_headers_to_add": [header_option(*e) for e in answer.headers if e[0] != "host"],
+        "response_headers_to_add": [
+            header_option(*header) for header in answer.headers if header[0] != "host"
+        ],
     }
 
 

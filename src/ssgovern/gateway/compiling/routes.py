@@ -167,7 +167,11 @@ class EnvoyRoutes(RouteList):
         sums = list(accumulate(split_side.weight for split_side in sides))
         has_cookie = keeps_browsers(route) and not lane
         kinds = zip(
-            *(visitors_of(route, e) if has_cookie else [TrafficSlice()] for e in sides), strict=True
+            *(
+                visitors_of(route, split_side) if has_cookie else [TrafficSlice()]
+                for split_side in sides
+            ),
+            strict=True,
         )
         ways = (way for kind in kinds for way in zip(sides, sums, kind, strict=True))
         for side, reached, visitors in ways:

@@ -52,7 +52,9 @@ class Figures(NamedTuple):
 
 
 def _key_in_query(call: ConsoleCall) -> ServiceKey:
-    namespace, group, service = (call.query.get(e, "").strip() for e in ("ns", "group", "service"))
+    namespace, group, service = (
+        call.query.get(field, "").strip() for field in ("ns", "group", "service")
+    )
     return rules_key(namespace or DEFAULT_NAMESPACE, group or DEFAULT_GROUP, service or "gateway")
 
 
@@ -67,8 +69,12 @@ async def overview(site: Site, call: ConsoleCall) -> View:
     found, listed = await queries.documents(), await queries.listed()
     fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     documents = [] if isinstance(found, SsGovernError) else found
-    own = [e for e in documents if e.name.kind in GATEWAY_KINDS and e.name.service == key.service]
-    if not (own or any(queries.may_see(DocumentName(key.service, e)) for e in GATEWAY_KINDS)):
+    own = [
+        document
+        for document in documents
+        if document.name.kind in GATEWAY_KINDS and document.name.service == key.service
+    ]
+    if not (own or any(queries.may_see(DocumentName(key.service, kind)) for kind in GATEWAY_KINDS)):
         queries.check(DocumentName(key.service, "entry"), "config-read")
     rows = rule_rows(own, site.backend.runtime.wall_ms() / 1000.0)
     names = () if isinstance(listed, SsGovernError) else (document.name for document in listed)
@@ -77,7 +83,7 @@ async def overview(site: Site, call: ConsoleCall) -> View:
     def shown(kind: str) -> list[RuleRow]:
         wanted = filters.q.strip().casefold()
         of_kind = (row for row in rows if row.stored.name.kind == kind)
-        return [e for e in of_kind if not wanted or wanted in _words_of(e, renderer.language)]
+        return [row for row in of_kind if not wanted or wanted in _words_of(row, renderer.language)]
 
     place = {"ns": key.namespace, "group": key.group, "service": key.service}
     figures, most = await _figures(site, call, queries), limits.CONSOLE_ROWS_MAX

@@ -88,7 +88,11 @@ def back_script() -> Resource:
 def script_settings(consumers: Iterable[model.ConsumerRule]) -> Resource:
     """Return the settings of the script's filter."""
     # The grammar allows neither quotes nor spaces in digests and names.
-    keys = " ".join(f"{k.removeprefix('sha256:')}={e.name}" for e in consumers for k in e.keys)
+    keys = " ".join(
+        f"{k.removeprefix('sha256:')}={consumer.name}"
+        for consumer in consumers
+        for k in consumer.keys
+    )
     source = {"inline_string": f'local KEYS = "{keys}"\n{_source("claims.lua", "entry.lua")}'}
     return extension("filters.http.lua.v3.Lua", default_source_code=source)
 

@@ -94,7 +94,7 @@ def _usable(text: str | bytes, name: str, *, allows_secrets: bool) -> KeySet:
             and key.get("use", "sig") == "sig"
             and key.get("crv", "P-256") in ("P-256", "P-384", "P-521", "Ed25519")
             and ("alg" not in key or re.fullmatch(_ALGORITHMS[kind], key["alg"]))
-            and all(re.fullmatch(r"[\w+/-]{2,}=*", key.get(e, "")) for e in _KEY_PARTS[kind])
+            and all(re.fullmatch(r"[\w+/-]{2,}=*", key.get(part, "")) for part in _KEY_PARTS[kind])
         )
 
     try:
@@ -137,8 +137,12 @@ class CredentialWatcher:
     def want(self, rules: RuleSet) -> None:
         """Follow the key sets that these entries need, and no others."""
         sources = (source_of(entry.auth.jwt) for entry in rules.entries if entry.auth.jwt)
-        self._due_s = {e: self._due_s.get(e, 0.0) for e in sources if not e.startswith("{")}
-        kept = {name: e for name, e in self.current.key_sets.items() if name in self._due_s}
+        self._due_s = {
+            source: self._due_s.get(source, 0.0) for source in sources if not source.startswith("{")
+        }
+        kept = {
+            name: key_set for name, key_set in self.current.key_sets.items() if name in self._due_s
+        }
         self.current = replace(self.current, key_sets=kept)
         self._wake.set()
 
@@ -184,7 +188,10 @@ class CredentialWatcher:
         pause_s = POLL_S if source.startswith("file:") else REFRESH_S if found.text else RETRY_S
         self._due_s[source] = loop.time() + pause_s
         known = self.current.key_sets
-        usable = next((e for e in (found, known.get(source), stored) if e and e.text), None)
+        usable = next(
+            (key_set for key_set in (found, known.get(source), stored) if key_set and key_set.text),
+            None,
+        )
         self._log(source, found.problem if usable else "")
         self._set(key_sets={**known, source: usable or found})
 
@@ -240,11 +247,15 @@ class CredentialWatcher:
 
 def _pairs(directory: Path) -> Iterator[tuple[Path, Path]]:
     """Yield each chain with its key, as people, certbot, mkcert and Kubernetes lay them out."""
-    inner = sorted(e for e in directory.iterdir() if e.is_dir() and not e.name.startswith("."))
+    inner = sorted(
+        path for path in directory.iterdir() if path.is_dir() and not path.name.startswith(".")
+    )
     for folder in (directory, *inner):
         chains: dict[Path, Path] = {}
         # If two chains have the same key, `fullchain` is the one with the intermediates.
-        for chain in sorted(folder.iterdir(), key=lambda e: (e.stem == "fullchain", e.name)):
+        for chain in sorted(
+            folder.iterdir(), key=lambda path: (path.stem == "fullchain", path.name)
+        ):
             names = _KEY_FILES.get(chain.name, ""), f"{chain.stem}.key", f"{chain.stem}-key.pem"
             key = next((folder / name for name in names if (folder / name).is_file()), None)
             if key is not None and chain.suffix in (".crt", ".pem", ".cer"):

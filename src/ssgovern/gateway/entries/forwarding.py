@@ -40,8 +40,12 @@ def compile_server(
 def drawing(sides: Sequence[tuple[int, Resource]]) -> Resource:
     """Return the action that draws one `typed_per_filter_config` by weight, and leads nowhere."""
     clusters: list[Resource] = [
-        {"name": NOWHERE["cluster"], "weight": weight * _WEIGHT_SCALE, "typed_per_filter_config": e}
-        for weight, e in sides
+        {
+            "name": NOWHERE["cluster"],
+            "weight": weight * _WEIGHT_SCALE,
+            "typed_per_filter_config": filters,
+        }
+        for weight, filters in sides
     ]
     # Envoy has one random number for a request, which a service's split takes modulo a power of
     # ten. Its remainder by a sum that ends with 1 is independent of that.

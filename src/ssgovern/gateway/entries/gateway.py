@@ -94,7 +94,9 @@ class _Way(NamedTuple):
 def services_named(rules: RuleSet) -> set[str]:
     """Return the services that the entries forward to or ask."""
     asked = {entry.auth.ask.service for entry in rules.entries if entry.auth.ask}
-    return asked | {e.forward for entry in rules.entries for e in entry.branches if e.forward}
+    return asked | {
+        rule.forward for entry in rules.entries for rule in entry.branches if rule.forward
+    }
 
 
 def compile_gateway(

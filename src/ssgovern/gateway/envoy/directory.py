@@ -89,7 +89,11 @@ async def held_in_turn(
                         for directory in directories
                         if not _is_locked(directory.agent_lock)
                     ]
-                    staying = [e for e in directories if e not in free and not e.leaving.exists()]
+                    staying = [
+                        directory
+                        for directory in directories
+                        if directory not in free and not directory.leaving.exists()
+                    ]
                     if free and not staying:
                         chosen = _prepared(free, directories, announce)
                         stack.enter_context(chosen.held())

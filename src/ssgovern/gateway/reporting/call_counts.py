@@ -257,7 +257,10 @@ class ProxyTally:
     ) -> tuple[Counter[_Member], Counter[_Member]]:
         """Return the interval's good and failed attempts at each of a cluster's instances."""
         last = self._clusters.get(name) or _Cluster(Counter(), {}, 0)
-        listed = {instance_id(e.host, e.port): _Member(e.id, version_of(e)) for e in instances}
+        listed = {
+            instance_id(instance.host, instance.port): _Member(instance.id, version_of(instance))
+            for instance in instances
+        }
         members = {at: listed.get(at) or last.members.get(at, unknown) for at, _ in totals}
         good, bad = Counter[_Member](), Counter[_Member]()
         for (address, has_failed), total in totals.items():

@@ -316,7 +316,9 @@ class KeyStore:
         for prefix in (
             operation.key for operation in operations if operation.verb == "delete-tree"
         ):
-            covered = {k: e for k, e in found.items() if e.state.exists and k.startswith(prefix)}
+            covered = {
+                k: key for k, key in found.items() if key.state.exists and k.startswith(prefix)
+            }
             spared |= covered.keys() - self.deletable(caller, prefix, [*covered.values()])
         return spared
 

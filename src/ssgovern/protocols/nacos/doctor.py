@@ -40,7 +40,12 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
             "client-not-listening", "advice", problem, remedy, "; ".join(named[:_NAMED_MAX])
         )
     refused = [client for client in clients if client.rules_item]
-    if named := sorted({f"{e.name} at {e.address}, {e.rules_item}: {e.reason}" for e in refused}):
+    if named := sorted(
+        {
+            f"{client.name} at {client.address}, {client.rules_item}: {client.reason}"
+            for client in refused
+        }
+    ):
         problem = f"the Nacos port refuses {counted(len(named), 'reader')} of rules"
         yield Finding(
             "rule-reader-refused", "advice", problem, f"{REMEDY}.", "; ".join(named[:_NAMED_MAX])
@@ -49,7 +54,11 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
 
 async def _unprobed(visit: DoctorVisit) -> list[str]:
     """Return the persistent instances that lack the probe which their settings ask for."""
-    serving = [e.settings for e in visit.facts.values() if e.settings.get("nacos.port", "0") != "0"]
+    serving = [
+        node.settings
+        for node in visit.facts.values()
+        if node.settings.get("nacos.port", "0") != "0"
+    ]
     is_probing = any(
         scalar_map.get("nacos.probe_persistent", "").lower() == "true" for scalar_map in serving
     )

@@ -232,10 +232,10 @@ class SeataConnection(TcpConnection):
         # All responses leave together, so a join that waited for a lock would delay the others.
         may_wait = len(requests) == 1
         async with asyncio.TaskGroup() as tasks:
-            each = [
+            parts = [
                 tasks.create_task(self._answer(request, may_wait=may_wait)) for request in requests
             ]
-        response = wire.merged_response([task.result() for task in each])
+        response = wire.merged_response([task.result() for task in parts])
         return wire.frame(FrameKind.RESPONSE, number, response)
 
     async def _answer(self, request: wire.Request, *, may_wait: bool) -> bytes:

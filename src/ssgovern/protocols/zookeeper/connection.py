@@ -59,7 +59,9 @@ class ZooKeeperServer:
         self.sent_away: dict[int, float] = {}
         """When this node sent away each session without instances, while it was unfit."""
         self._logged: set[tuple[str, str]] = set()
-        context.clients.watchers = lambda: filter(None, (e.as_reader() for e in self.connections))
+        context.clients.watchers = lambda: filter(
+            None, (connection.as_reader() for connection in self.connections)
+        )
 
     async def close_silent(self) -> None:
         """Close the connections that are silent or must move to another node, until cancelled."""

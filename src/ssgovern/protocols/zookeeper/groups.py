@@ -70,7 +70,9 @@ class ItemGroup:
         }
         if self.listing is not None and not key.service:
             derived = filter(is_name, self.listing.digests)
-            found.update(e for e in derived if self._may_read(caller, key._replace(service=e)))
+            found.update(
+                name for name in derived if self._may_read(caller, key._replace(service=name))
+            )
         return found
 
     def stored(self, caller: Caller, key: ServiceKey) -> int:

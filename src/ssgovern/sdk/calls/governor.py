@@ -156,7 +156,10 @@ class Governor:
 
         def send() -> None:
             with self._runtime.lock:
-                name, served = self._runtime.identity.name, [e for e, _ in self._guard_followers]
+                name, served = (
+                    self._runtime.identity.name,
+                    [follower for follower, _ in self._guard_followers],
+                )
             words = [roles.calling_as(name)]
             for service in served:
                 place = self.places.get(service, ServedInstance())

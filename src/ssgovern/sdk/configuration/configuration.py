@@ -430,7 +430,9 @@ class Configuration(Approving, ReleaseCalls):
     ) -> tuple[ChangeWarning, ...]:
         """Return the warnings about the changes that a release has made."""
         changed = (member for member in release.members if member.version != member.before)
-        return await self.review_versions(reviewed(group, e.item, e.version) for e in changed)
+        return await self.review_versions(
+            reviewed(group, member.item, member.version) for member in changed
+        )
 
     async def review_versions(
         self, items: Iterable[pb.ReviewedItem], *, is_published: bool = False

@@ -31,7 +31,10 @@ async def namespace_names(registry: Registry, *, fresh: bool = False) -> Namespa
     answer = await registry.capability("config").ask(
         "namespace_names", request, pb.NamespaceNamesResponse, repeatable=True
     )
-    named = (NamedNamespace(e.id, e.name, e.description, e.production) for e in answer.namespaces)
+    named = (
+        NamedNamespace(namespace.id, namespace.name, namespace.description, namespace.production)
+        for namespace in answer.namespaces
+    )
     return NamespaceNames(named, answer.home)
 
 

@@ -136,7 +136,9 @@ class ReleasePublisher:
         return [members[key] for key, item in self._items.items() if not item.is_condition]
 
     async def _decide(self, attempt: pb.ConfigAttempt, members: list[pb.ConfigMember]) -> None:
-        comment = next(e for e in self._items.values() if not e.is_condition).version.comment
+        comment = next(
+            item for item in self._items.values() if not item.is_condition
+        ).version.comment
         decided = pb.ConfigReleaseDecided(
             release=self._wire_key,
             attempt=attempt,

@@ -104,8 +104,8 @@ class _Builder:
             tree = self._mapping()
         else:
             tree = []
-            while not isinstance(each := self._next(), self._yaml.SequenceEndEvent):
-                tree.append(self._node(each))
+            while not isinstance(next_event := self._next(), self._yaml.SequenceEndEvent):
+                tree.append(self._node(next_event))
         if event.tag:
             tree = self._tagged(event, tree)
         if event.anchor:

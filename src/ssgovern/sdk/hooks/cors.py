@@ -116,7 +116,9 @@ def _answers_preflight(app: object, path: str, environ: Mapping[str, Any] | None
     starlette = _loaded("starlette.middleware.cors", "CORSMiddleware")
     for layer in _layers(app):
         added = (middleware.cls for middleware in getattr(layer, "user_middleware", ()))
-        if any(isinstance(e, type) and issubclass(e, starlette) for e in (type(layer), *added)):
+        if any(
+            isinstance(kind, type) and issubclass(kind, starlette) for kind in (type(layer), *added)
+        ):
             return True
         if isinstance(layer, _loaded("django.core.handlers.base", "BaseHandler")):
             return _django_answers(path)

@@ -58,8 +58,16 @@ class ReportSender:
         now_s, endpoints = time.monotonic(), self._finder.endpoints
         if is_last and not endpoints:
             endpoints = self._finder.down
-        self._paused = {e.id: self._paused[e.id] for e in endpoints if e.id in self._paused}
-        ready = [e for e in endpoints if is_last or self._paused.get(e.id, (0, 0))[1] <= now_s]
+        self._paused = {
+            endpoint.id: self._paused[endpoint.id]
+            for endpoint in endpoints
+            if endpoint.id in self._paused
+        }
+        ready = [
+            endpoint
+            for endpoint in endpoints
+            if is_last or self._paused.get(endpoint.id, (0, 0))[1] <= now_s
+        ]
         ready.sort(key=lambda endpoint: hashlib.sha256(self._salt + endpoint.id.encode()).digest())
         try:
             ready = [

@@ -95,7 +95,9 @@ def readings_of(samples: Iterable[tuple[str, str, float]]) -> Readings:
     for name, labels, value in samples:
         keys = _keys_in(labels) if name.startswith(("system.", "jvm.")) else ""
         found[name].setdefault(keys, []).append((labels_of(labels), value))
-    return {name: some[min(some, key=lambda e: (len(e), e))] for name, some in found.items()}
+    return {
+        name: some[min(some, key=lambda name: (len(name), name))] for name, some in found.items()
+    }
 
 
 def _state(labels: Labels) -> str:
@@ -147,7 +149,11 @@ def _busy(samples: Labelled) -> dict[str, float]:
 
 def _used(samples: Iterable[tuple[Labels, float]], by: str = "") -> dict[str, float]:
     # Slabs are also counted in other states, and `df` leaves out the blocks reserved for root.
-    parts = [e for e in samples if _state(e[0]) and not _state(e[0]).startswith(("slab", "reserv"))]
+    parts = [
+        sample
+        for sample in samples
+        if _state(sample[0]) and not _state(sample[0]).startswith(("slab", "reserv"))
+    ]
     used = _totals((part for part in parts if _state(part[0]) == "used"), by)
     rest = _totals((part for part in parts if _state(part[0]) != "used"), by)
     return {k: used[k] / (used[k] + rest[k]) for k in used if k in rest and used[k] + rest[k]}
@@ -171,7 +177,9 @@ def _disk_traffic(samples: Labelled) -> dict[str, float]:
         for device in devices
         if device.startswith(VIRTUAL_DISKS) or {_PARTITION.sub("", device)} & devices - {device}
     }
-    return _totals((e for e in samples if e[0].get("device") not in skipped), "direction")
+    return _totals(
+        (sample for sample in samples if sample[0].get("device") not in skipped), "direction"
+    )
 
 
 def _is_physical(labels: Labels) -> bool:
@@ -210,7 +218,9 @@ _SOURCES: dict[str, Sequence[QuantitySource]] = {
     ],
     "disk_space": [
         QuantitySource(("system.filesystem.utilization",), _space),
-        QuantitySource(("system.filesystem.usage",), lambda e: _used(_writable(e), "mountpoint")),
+        QuantitySource(
+            ("system.filesystem.usage",), lambda samples: _used(_writable(samples), "mountpoint")
+        ),
     ],
     "disk": [QuantitySource(("system.disk.io",), _disk_traffic)],
     "network": [_sum("system.network.io", _is_physical, by="direction")],
@@ -238,7 +248,10 @@ _SOURCES: dict[str, Sequence[QuantitySource]] = {
         *_sums("dotnet.process.memory.working_set", "process.runtime.jvm.memory.usage"),
     ],
     "heap": [
-        *(_sum(e, _is("heap")) for e in ("jvm.memory.used", "process.runtime.jvm.memory.usage")),
+        *(
+            _sum(name, _is("heap"))
+            for name in ("jvm.memory.used", "process.runtime.jvm.memory.usage")
+        ),
         *_HEAPS,
     ],
     "heap_limit": [QuantitySource(("jvm.memory.limit",), _heap_limit)],

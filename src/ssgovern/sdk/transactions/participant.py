@@ -96,7 +96,9 @@ class Participant:
 
     def _offered(self) -> dict[str, _Served]:
         return {
-            name: e for name, e in list(self._resources.items()) if e.handlers or e.default_check
+            name: served
+            for name, served in list(self._resources.items())
+            if served.handlers or served.default_check
         }
 
     def configure(

@@ -94,7 +94,9 @@ class Worker:
     async def finish(self) -> None:
         """Take no more orders; leave once those in progress have been answered."""
         self._is_finishing = True
-        while self._handling or any(e.answers or e.is_answering for e in self._nodes.values()):
+        while self._handling or any(
+            node.answers or node.is_answering for node in self._nodes.values()
+        ):
             self._has_answered.clear()
             await self._has_answered.wait()
         works = dict(self._nodes)

@@ -13,7 +13,9 @@ _LATE_SHARE = 1.5
 def backup_age(facts: Mapping[int, NodeFacts]) -> BackupAge:
     """Return the youngest age that a node knows: the others may have been down at the time."""
     knowing = [node for node in facts.values() if node.HasField("backup")]
-    ages = [max(0, e.answered_ms - e.backup.taken_ms) for e in knowing if e.backup.taken_ms]
+    ages = [
+        max(0, node.answered_ms - node.backup.taken_ms) for node in knowing if node.backup.taken_ms
+    ]
     return min(ages) if ages else "never" if knowing else "unknown"
 
 
@@ -44,5 +46,5 @@ def advise_backups(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
 
 def _interval_ms(facts: Mapping[int, NodeFacts]) -> int:
     return 1000 * max(
-        (int(e.settings.get("backup.interval_s", 0)) for e in facts.values()), default=0
+        (int(node.settings.get("backup.interval_s", 0)) for node in facts.values()), default=0
     )

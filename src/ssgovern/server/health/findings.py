@@ -61,7 +61,9 @@ def found(
     """Word a finding in both languages. The part of `wording` before a dot names the check."""
     ids = tuple(sorted(set(nodes)))
     values |= {"nodes": named(ids), "ids": "、".join(map(str, ids))}
-    problem, remedy = (Text(*(e.format(**values) for e in text)) for text in WORDING[wording])
+    problem, remedy = (
+        Text(*(template.format(**values) for template in text)) for text in WORDING[wording]
+    )
     check = wording.partition(".")[0]
     return Finding(check, level, problem.en, remedy.en, detail, ids, (problem.zh, remedy.zh))
 

@@ -17,7 +17,9 @@ RESTORE_MARK = "unconfirmed-restore-"
 
 def restore_marks(state: AccessChanged) -> list[str]:
     """Return the marks of unconfirmed restores, that of the oldest backup first."""
-    return sorted(e.name for e in state.roles if e.name.startswith(RESTORE_MARK) and not e.grants)
+    return sorted(
+        role.name for role in state.roles if role.name.startswith(RESTORE_MARK) and not role.grants
+    )
 
 
 def check_restores(state: AccessChanged) -> Iterator[Finding]:

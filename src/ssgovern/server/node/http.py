@@ -133,7 +133,7 @@ def _ports(config: ServerConfig) -> NodePorts:
     sections["http"] = config.http.hosts, config.http.port
     return NodePorts(
         {
-            name: (next((e for e in hosts if not is_loopback(e)), hosts[0]), port)
+            name: (next((host for host in hosts if not is_loopback(host)), hosts[0]), port)
             for name, (hosts, port) in sections.items()
         },
         parse_address(config.advertised(config.listen.port or 1)).host,

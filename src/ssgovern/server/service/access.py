@@ -255,7 +255,10 @@ class Access:
         if held == principal.roles and before == _rights_of(principal):
             return False
         principal.roles = held
-        granted, own = _granted(held), [e for e in held if not e.name.startswith(CONVERTED_ROLES)]
+        granted, own = (
+            _granted(held),
+            [role for role in held if not role.name.startswith(CONVERTED_ROLES)],
+        )
         principal.is_converted = bool(held) and not own
         if principal.is_plain:
             granted.pop(ADMIN, None)
@@ -778,7 +781,11 @@ def _denied(
 
 def _role_with(action: str) -> str:
     """Name the narrowest built-in role with an action, but never the admin's."""
-    roles = [e for e in BUILT_IN.values() if e.name != ADMIN and action in e.grants[0].actions]
+    roles = [
+        role
+        for role in BUILT_IN.values()
+        if role.name != ADMIN and action in role.grants[0].actions
+    ]
     narrowest = min(roles, key=lambda role: len(role.grants[0].actions), default=None)
     return f"the role {narrowest.name}" if narrowest else "a role that has it"
 

@@ -128,7 +128,7 @@ def _is_about(entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest) -> 
     return (
         bool(rest)
         and wanted.namespace in ("", namespace)
-        and (not item or (is_item and any(item in e.lower() for e in (name, *members))))
+        and (not item or (is_item and any(item in member.lower() for member in (name, *members))))
         and (not service or any(_fits(service, owner) for owner in owners))
     )
 

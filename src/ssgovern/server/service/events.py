@@ -81,7 +81,9 @@ class EventReads:
         response: native_pb2.EventsResponse,
     ) -> None:
         found = list(islice(_matching(self._recent.newest(), request, reach), most))
-        response.events.extend(_to_wire(e, self._recent.author_of(n)) for n, e in reversed(found))
+        response.events.extend(
+            _to_wire(event, self._recent.author_of(n)) for n, event in reversed(found)
+        )
         response.last = self._recent.last
         if request.cluster and _wants(request, native_pb2.EVENT_CLUSTER):
             decided = self.cluster.newest(most, request.from_ms, request.before_ms)

@@ -85,7 +85,10 @@ def main(site: str, service: str, address: str) -> None:
             response = httpx.WSGITransport(app).handle_request(request)
             response.read()
         names = "allow-origin", "allow-credentials", "expose-headers"
-        return [response.status_code, *(response.headers.get(f"access-control-{e}") for e in names)]
+        return [
+            response.status_code,
+            *(response.headers.get(f"access-control-{name}") for name in names),
+        ]
 
     preflight = {"origin": PAGE, "access-control-request-method": "GET"}
     seen = {

@@ -136,6 +136,7 @@ def test_routes_with_different_remedies_are_not_folded_together() -> None:
     """Regression: routes of beta releases and instances got the remedy for users."""
     remedies = ["common"] * 4 + ["users", "other", "other"]
     found = [
-        Observation("blocker", "route", f"/{n}", "unserved", e) for n, e in enumerate(remedies)
+        Observation("blocker", "route", f"/{n}", "unserved", remedy)
+        for n, remedy in enumerate(remedies)
     ]
     assert by_kind(found)[4:] == ["/4: unserved; users", "/5 (and 1 more): unserved; other"]

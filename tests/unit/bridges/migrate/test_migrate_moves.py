@@ -401,7 +401,7 @@ def test_a_gradual_way_back_does_not_count_as_failing() -> None:
     for now_s in range(20, 100):
         way_back.expect(clients, now_s)
         here, there = (
-            {placed.key for placed in e} for e in (clients[now_s:], clients[: now_s - 20])
+            {placed.key for placed in part} for part in (clients[now_s:], clients[: now_s - 20])
         )
         assert len(way_back.find_stranded(here.__contains__, there.__contains__, now_s)) == 20
         assert not way_back.remaining_s

@@ -44,7 +44,10 @@ def _planned(theirs: NacosAccounts, state: AccessState = OURS) -> ImportPlan:
 
 def _applied(plan: ImportPlan, state: AccessState = OURS) -> AccessState:
     """Pass a plan through the controller, which raises if it is invalid."""
-    users = [SetUser(e.name, e.step == "add", e.password_hash, e.roles) for e in plan.users]
+    users = [
+        SetUser(user.name, user.step == "add", user.password_hash, user.roles)
+        for user in plan.users
+    ]
     for command in (*(SetRole(role.role) for role in plan.roles), *users):
         state = state.changed(decide_access(state, command, 0, BUILT_IN).change or AccessChange())
     return state
@@ -164,7 +167,7 @@ def test_large_roles_and_any_role_names_fit_our_limits() -> None:
     """A role with 70 permissions is split, and names that we cannot store stay distinct."""
     names = ["订单 团队" * 9, "订单/团队" * 9]
     permissions = [NacosPermission(name, f"ns{n}:*:*", "r") for name in names for n in range(70)]
-    plan = _planned(NacosAccounts({"u": hashed("x")}, [("u", e) for e in names], permissions))
+    plan = _planned(NacosAccounts({"u": hashed("x")}, [("u", name) for name in names], permissions))
     state = _applied(plan)
     assert not plan.remarks
     assert sum(len(state.roles[name].grants) for name in state.users["u"].roles) == 140

@@ -201,7 +201,9 @@ def test_a_release_outlasts_a_shard_that_is_away_for_less_than_its_timeout() -> 
             serving(config_of(), runtime) as stage,
             connect(runtime, stage.ready.port) as registry,
         ):
-            wanted = {e: ToRelease(pb.ConfigVersion(type="json", content=b"[9]")) for e in NAMES}
+            wanted = {
+                name: ToRelease(pb.ConfigVersion(type="json", content=b"[9]")) for name in NAMES
+            }
             client = registry.capability("config")
             await Delayed(client, client.key("one"), wanted, "").publish(60.0)
             items = [await registry.configuration.get(name) for name in NAMES]

@@ -58,7 +58,9 @@ def test_each_state_names_who_and_why() -> None:
                 outdated = (await ann.publish("a.txt", "4")).proposal
                 await ann.approve("a.txt", (await bob.publish("a.txt", "5")).proposal)
                 found = await bob.proposals(closed=True)
-                assert [(e.state, e.state_by[-3:], e.reason) for e in found] == [
+                assert [
+                    (proposal.state, proposal.state_by[-3:], proposal.reason) for proposal in found
+                ] == [
                     ("refused", "bob", "too small"),
                     ("withdrawn", "ann", f"replaced by proposal {withdrawn}"),
                     ("withdrawn", "ann", ""),
@@ -95,7 +97,7 @@ def test_a_new_schema_or_a_departed_author_outdates_a_proposal() -> None:
                     schema = await ann.configuration.publish("a.json.schema.json", "{}")
                 await items.approve("a.json.schema.json", schema.proposal)
                 await users.set_user("ann", disabled=True)
-                assert [e.cause for e in await items.proposals()] == [
+                assert [proposal.cause for proposal in await items.proposals()] == [
                     "schema_changed",
                     "author_left",
                 ]
@@ -215,7 +217,7 @@ def test_the_switch_changes_only_its_own_role() -> None:
                 users, publish = AccessAdministration(admin), admin.configuration.publish
 
                 async def roles() -> dict[str, list[str]]:
-                    return {e.name: [*e.roles] for e in (await users.show()).state.users}
+                    return {user.name: [*user.roles] for user in (await users.show()).state.users}
 
                 before = await roles()
                 for namespace, reviewer in (("live", "nobody"), ("*", "ann")):

@@ -60,7 +60,10 @@ def test_a_large_list_arrives_as_its_changes() -> None:
         await held[0].deregister()
         await until(lambda: "h:1" not in quick.ids("big"))
         [delta] = (await slow.poll())["services"]
-        assert ([e["id"] for e in delta["instances"]], delta["removed"]) == (["h:100"], ["h:1"])
+        assert ([instance["id"] for instance in delta["instances"]], delta["removed"]) == (
+            ["h:100"],
+            ["h:1"],
+        )
         whole = (await Poller("new", 1, "big").catch_up()).services["big"]
         for poller in (quick, slow):
             assert poller.services["big"]["instances"] == whole["instances"]
@@ -162,7 +165,9 @@ def test_each_program_gets_its_own_trial_and_is_named_for_its_rejection() -> Non
         fleet[1].items["web.txt"]["version"], fleet[1].report = 2, {"rejection": "no number"}
         cluster.start(fleet[1])
         delivery = await items.wait_applied("web.txt")
-        assert [(e.client_name, e.rejection) for e in delivery.rejected] == [("b", "no number")]
+        assert [
+            (subscriber.client_name, subscriber.rejection) for subscriber in delivery.rejected
+        ] == [("b", "no number")]
         assert not delivery.complete
 
     with_polled_cluster(body)

@@ -56,7 +56,9 @@ def test_a_drain_counts_each_program_of_a_node_that_lacks_the_shard() -> None:
     async def body(cluster: PolledCluster) -> None:
         admin, names = cluster.admin, not_held_by(cluster, 5)
         service = next(names)
-        neighbour = next(e for e in names if shard_of(*key_of(e)) == shard_of(*key_of(service)))
+        neighbour = next(
+            name for name in names if shard_of(*key_of(name)) == shard_of(*key_of(service))
+        )
         for port in (1, 2):
             await admin.register(service, host="h", port=port)
         fleet = [await Poller(name, 5, service).catch_up() for name in ("quick", "stuck")]
@@ -208,7 +210,9 @@ def test_a_program_that_moves_to_a_lagging_node_never_goes_back(change: str) -> 
     async def body(cluster: PolledCluster) -> None:
         admin, items = cluster.admin, cluster.admin.configuration
         service, names = next(not_held_by(cluster, 5)), (f"item-{n}" for n in count())
-        item = next(e for e in names if not cluster.holds(5, topic_of("config", key_of(e))))
+        item = next(
+            name for name in names if not cluster.holds(5, topic_of("config", key_of(name)))
+        )
         first = await admin.register(service, host="h", port=1)
         await items.publish(item, "old")
         cluster.start(await Poller("resident", 5, service, items=(item,)).catch_up())
@@ -228,7 +232,7 @@ def test_a_program_that_moves_to_a_lagging_node_never_goes_back(change: str) -> 
         program.node, program.answers = 5, []
         cluster.start(program)
         await asyncio.sleep(12)
-        assert not [e for e in program.answers if e["services"] or e["items"]]
+        assert not [answer for answer in program.answers if answer["services"] or answer["items"]]
         await admin.register(service, host="h", port=3)
         await until(lambda: "h:3" in program.ids(service), 1)
 

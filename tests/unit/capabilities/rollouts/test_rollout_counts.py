@@ -184,7 +184,7 @@ def test_thirty_rollouts_share_one_query_in_each_interval(stores: Stores) -> Non
 
     async def read_all() -> list[int]:
         range_ms = now_ms - 23_000, now_ms
-        found = await asyncio.gather(*(reader.counts("default", e, *range_ms) for e in names))
+        found = await asyncio.gather(*(reader.counts("default", name, *range_ms) for name in names))
         return [sum(series.total.calls for series in counted.series) for counted in found]
 
     async def three_intervals() -> None:
@@ -221,9 +221,9 @@ def test_two_queries_give_the_baselines_of_200_callers(stores: Stores) -> None:
         [Interval(AT_MS, Calls(), Calls())],
     )
     watch, caution = asyncio.run(reader.watch(rollout, before))
-    assert {k: (e.usual, e.version) for k, e in watch.callers.items()} == dict.fromkeys(
-        names[1:], (0.1, "a")
-    )
+    assert {
+        k: (caller.usual, caller.version) for k, caller in watch.callers.items()
+    } == dict.fromkeys(names[1:], (0.1, "a"))
     assert (len(asked), caution) == (2, "")
 
 

@@ -93,7 +93,9 @@ class Release:
                 routes[name] = RouteCalls(
                     name, mine, answered(counts[1], (old or {}).get(name, ""))
                 )
-            sides = (CallSum.of(*(e[n] for e in routes.values())).as_calls() for n in (1, 2))
+            sides = (
+                CallSum.of(*(calls[n] for calls in routes.values())).as_calls() for n in (1, 2)
+            )
             return Interval(self.now_ms, *sides, routes if has_routes else {})
 
         return self.play(seconds, interval)
@@ -264,8 +266,8 @@ def test_waiting_prints_each_reason_once_in_a_step(
     run.serve(40, {})
     waits = ("doubt", "calls", "doubt", "calls", "doubt", "counts", "counts", "calls")
     states = [
-        state_of(record_of(run.rollout).model_copy(update={"waits_for": e}, deep=True))
-        for e in waits
+        state_of(record_of(run.rollout).model_copy(update={"waits_for": wait}, deep=True))
+        for wait in waits
     ]
     run.serve(3_000, {})
     states.append(state_of(record_of(run.rollout).model_copy(update={"state": "done"})))
@@ -361,7 +363,9 @@ def test_the_receivers_are_told_to_stop_a_worker(monkeypatch: pytest.MonkeyPatch
     asyncio.run(observer.notify_to_stop(run.rollout))
     run.steadily(300, logging(30), Calls())
     asyncio.run(observer.tell(run.rollout))
-    assert ["top the instances of v2" in e and "logs more errors" in e for e in told] == [True] * 2
+    assert [
+        "top the instances of v2" in message and "logs more errors" in message for message in told
+    ] == [True] * 2
 
 
 def test_a_worker_whose_timer_logs_errors_is_promoted() -> None:

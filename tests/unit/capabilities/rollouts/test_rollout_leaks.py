@@ -116,7 +116,9 @@ def test_python_is_judged_by_its_containers_limit(
             used = 100 * MB * max(1, minute + 6)
             values = {"cpython.gc.pause": 0, "process.memory.usage": used}
             values |= {"container.memory.limit": limit_mb * MB, "container.memory.usage": used}
-            samples = [{"time_ms": time_ms, "name": k, "value": e} for k, e in values.items()]
+            samples = [
+                {"time_ms": time_ms, "name": k, "value": value} for k, value in values.items()
+            ]
             own = [calls("web", [0.01], time_ms, is_incoming=True, version=version)]
             sent = report("orders", instance="b#1", version=version, calls=own, samples=samples)
             stores.send("report", sent)

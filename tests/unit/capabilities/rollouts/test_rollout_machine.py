@@ -99,7 +99,12 @@ def test_a_good_version_passes_every_step_and_the_old_one_keeps_its_size() -> No
     assert run.rollout.fleet.wanted_old == 2
     assert run.wait(30) == ("done", 100)
     assert run.rollout.fleet.wanted_old == 0
-    assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 25, 50, 100]
+    assert [event.percent for event in run.rollout.events if event.state == "shifting"] == [
+        5,
+        25,
+        50,
+        100,
+    ]
 
 
 def test_an_outage_of_both_versions_blames_neither() -> None:
@@ -176,7 +181,9 @@ def test_a_deployment_is_not_cleared_by_incomplete_counts(
     at_ms = 1_000_000
     deployment = Deployment(version="v2", started_ms=at_ms, old_versions=["v1"], old_instances=2)
     comparison = DeploymentComparison(ServiceKey("default", "default", "orders"), deployment)
-    comparison.add([Interval(e, Calls(), WELL) for e in range(at_ms - 600_000, at_ms, 10_000)], 2)
+    comparison.add(
+        [Interval(index, Calls(), WELL) for index in range(at_ms - 600_000, at_ms, 10_000)], 2
+    )
     until_ms = at_ms + 1000 * gap_s
     for start_ms in range(at_ms, at_ms + 910_000, 10_000):
         gap_ms = until_ms if start_ms < until_ms else 0
@@ -505,7 +512,9 @@ def test_without_an_old_version_only_instances_are_awaited(old: int, wanted: Any
 def earlier(*spells: tuple[int, Calls, Calls]) -> list[Interval] | None:
     """Return the baseline in a history, given as seconds with the new and the old calls."""
     calls = [(new, old) for seconds, new, old in spells for _ in range(seconds // 10)]
-    history = [Interval(1_000_000 - 10_000 * (len(calls) - n), *e) for n, e in enumerate(calls)]
+    history = [
+        Interval(1_000_000 - 10_000 * (len(calls) - n), *call) for n, call in enumerate(calls)
+    ]
     return baseline.before_change(history, is_all=True)
 
 
@@ -528,7 +537,7 @@ def test_a_version_that_harms_both_is_rolled_back(harmed: Calls, plan: Any) -> N
         calls = harmed if run.rollout.percent else WELL
         run.wait(10, calls, calls, before=SOUND)
     assert run.rollout.state == "rolled-back"
-    assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 5]
+    assert [event.percent for event in run.rollout.events if event.state == "shifting"] == [5, 5]
     assert "the whole service recovered without" in wording.outcome(run.rollout)
     assert "before: 0 of 60000 calls failed" in wording.outcome(run.rollout)
 
@@ -662,7 +671,10 @@ def test_a_version_stays_text_in_the_rule(version: str, old: str) -> None:
 
     run.wait(40)
     split, fallback = rules()
-    assert [(selected(e.to), e.weight) for e in split.split] == [([old], 95), ([version], 5)]
+    assert [(selected(part.to), part.weight) for part in split.split] == [
+        ([old], 95),
+        ([version], 5),
+    ]
     assert (split.until_s, selected(fallback.to)) == (run.rollout.running.until_ms // 1000, [old])
     for state, winner in (("reverting", old), ("retiring", version)):
         run.rollout.phase = Decided(state)
@@ -840,7 +852,7 @@ def broken(percent: float) -> dict[str, Calls]:
 def test_a_version_that_breaks_its_caller_is_rolled_back_and_names_it_by_rights() -> None:
     run = Run()
     assert beside(run, 800, broken) == ("rolled-back", 0)
-    assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 5]
+    assert [event.percent for event in run.rollout.events if event.state == "shifting"] == [5, 5]
     run.rollout.evidence = run.rollout.evidence._replace(
         critical=[CriticalAlarm(episode=1, service="billing", name="billing-errors")]
     )
@@ -873,7 +885,7 @@ def test_a_callers_own_canary_is_not_blamed_even_if_it_moves_in_step() -> None:
 def test_a_hotfix_is_not_blamed_for_the_failures_that_it_has_not_ended_yet() -> None:
     run, history = Run(), [WELL] * 50 + [FAILING] * 10
     run.rollout.caller_watch = callers.frozen(
-        [callers.CallerInterval(0, {"billing": {"a": e}}) for e in history]
+        [callers.CallerInterval(0, {"billing": {"a": calls}}) for calls in history]
     )
     ended = beside(run, 1_500, lambda percent: {"a": Calls(500, int(400 - 4 * percent))})
     assert (ended, run.causes()) == (("done", 100), [])
@@ -935,7 +947,9 @@ def test_only_critical_alarms_that_fired_during_a_rollout_count() -> None:
         "far": {"namespace": "x"},
         "pending": {"progress": AlarmProgress()},
     }
-    ledger = AlarmLedger(alarms=[TrackedAlarm(name=name, **usual | e) for name, e in kinds.items()])
+    ledger = AlarmLedger(
+        alarms=[TrackedAlarm(name=name, **usual | kind) for name, kind in kinds.items()]
+    )
     assert [alarm.name for alarm in observer.critical_since_start(run.rollout, ledger)] == ["new"]
 
 
@@ -955,7 +969,10 @@ def test_a_cache_may_fill_but_a_slow_version_gets_only_one_more_step(
             Calls(calls, 0, {20.0: calls - slow, 200.0: slow}),
             Calls(100 - calls, 0, {20.0: 100 - calls}),
         )
-    assert (run.rollout.state, max(e.percent for e in run.rollout.events)) == (state, widest)
+    assert (run.rollout.state, max(event.percent for event in run.rollout.events)) == (
+        state,
+        widest,
+    )
     assert run.rollout.strikes == (0 if state == "done" else 2)
 
 
@@ -974,7 +991,10 @@ def test_a_partly_slow_version_is_withdrawn_early_and_widens_only_if_it_gets_fas
     first = next(event for event in run.rollout.events if event.sign)
     assert first.new
     assert first.new.calls < 100
-    assert (run.rollout.state, max(e.percent for e in run.rollout.events)) == (state, widest)
+    assert (run.rollout.state, max(event.percent for event in run.rollout.events)) == (
+        state,
+        widest,
+    )
     assert run.rollout.strikes == (0 if state == "done" else 2)
 
 

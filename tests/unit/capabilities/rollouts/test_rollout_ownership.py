@@ -12,7 +12,10 @@ from typing import get_args, get_type_hints
 from ssgovern.capabilities.rollouts import model
 
 FOLDER = Path(model.__file__).parent
-TREES = {e.relative_to(FOLDER).as_posix(): ast.parse(e.read_text()) for e in FOLDER.rglob("*.py")}
+TREES = {
+    path.relative_to(FOLDER).as_posix(): ast.parse(path.read_text())
+    for path in FOLDER.rglob("*.py")
+}
 OWNERS = {
     (): ("namespace", "group", "service", "number", "plan", "setup"),
     ("states/",): (
@@ -57,7 +60,7 @@ def test_only_its_owner_changes_a_part_of_the_state() -> None:
         for name in changed(tree)
         if name.startswith("rollout.") and path not in BEFORE_THE_START
     }
-    assert {e for e in writes if not e[0].startswith(owners[e[1]])} == EXCEPTIONS
+    assert {write for write in writes if not write[0].startswith(owners[write[1]])} == EXCEPTIONS
 
 
 def test_no_class_of_the_state_has_more_than_25_fields() -> None:
@@ -97,8 +100,8 @@ def test_a_function_that_asks_changes_nothing() -> None:
 
     def changes_an_argument(function: ast.FunctionDef) -> bool:
         given = {argument.arg for argument in function.args.args}
-        calls = (e for e in ast.walk(function) if isinstance(e, ast.Call) and e.args)
-        called = (ast.unparse(e.func) for e in calls if ast.unparse(e.args[0]) in given)
+        calls = (node for node in ast.walk(function) if isinstance(node, ast.Call) and node.args)
+        called = (ast.unparse(call.func) for call in calls if ast.unparse(call.args[0]) in given)
         return any(name.partition(".")[0] in given for name in changed(function)) or any(
             name.rpartition(".")[2] in commands for name in called
         )
@@ -110,4 +113,8 @@ def test_a_function_that_asks_changes_nothing() -> None:
     ):
         commands |= more
     assert {"advance", "weigh"} <= commands
-    assert not [e for e in commands if re.match(r"_?(is|ha[sd]|may|can|needs|lacks|looks)(_|$)", e)]
+    assert not [
+        command
+        for command in commands
+        if re.match(r"_?(is|ha[sd]|may|can|needs|lacks|looks)(_|$)", command)
+    ]

@@ -102,7 +102,9 @@ def test_an_entry_of_a_newer_release_is_closed_rather_than_skipped() -> None:
     read = read_canonical(json.dumps(data).encode())
     assert read.document is not None
     assert len(read.skipped) == 2
-    assert [(e.match, bool(e.fault)) for e in RuleSet.of([read.document], 0).entries] == [
+    assert [
+        (entry.match, bool(entry.fault)) for entry in RuleSet.of([read.document], 0).entries
+    ] == [
         (Match(path=("/api/orders/*",)), True),
         (ALWAYS, True),
         (ALWAYS, False),

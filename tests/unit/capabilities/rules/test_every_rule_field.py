@@ -112,7 +112,7 @@ def test_a_form_changes_only_the_field_that_was_edited(kind: str, rule: forms.Pl
         return {
             path: value
             for path, value in leaves(data)
-            if not any(path[: len(e)] == e or e[: len(path)] == path for e in paths)
+            if not any(path[: len(other)] == other or other[: len(path)] == path for other in paths)
         }
 
     texts, changed = sent(kind, rule), set()
@@ -122,8 +122,10 @@ def test_a_form_changes_only_the_field_that_was_edited(kind: str, rule: forms.Pl
             with suppress(InvalidArgumentError):
                 after = forms.filled(FORMS[kind], rule, texts | {field.name: typed})
                 expanded = (
-                    {**e, "auth": {"keys": {}}} if e.get("auth") == "keys" else e
-                    for e in (after, rule)
+                    {**document, "auth": {"keys": {}}}
+                    if document.get("auth") == "keys"
+                    else document
+                    for document in (after, rule)
                 )
                 assert (
                     len({repr(sorted(others(variant, field).items())) for variant in expanded}) == 1

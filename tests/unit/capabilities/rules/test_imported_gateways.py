@@ -83,7 +83,7 @@ def test_paths_keep_their_meaning(pattern: str, filters: list[str], ways: dict[s
     quoted = ", ".join(f"'{definition}'" for definition in filters)
     as_yaml = f"{ROUTES}- {{uri: 'lb://s', predicates: ['Path={pattern}'], filters: [{quoted}]}}"
     settings = ["uri=lb://s", f"predicates[0]=Path={pattern}"]
-    settings += [f"filters[{n}]={e}".replace("\\", "\\\\") for n, e in enumerate(filters)]
+    settings += [f"filters[{n}]={text}".replace("\\", "\\\\") for n, text in enumerate(filters)]
     prefix = "spring.cloud.gateway.server.webflux.routes[0]."
     imported = Imported(as_yaml)
     assert {path: imported.way(path) for path in ways} == ways
@@ -164,7 +164,7 @@ spring.cloud.gateway:
         == imported.way("/a?v", **sent)
         == "http://web:8080/a"
     )
-    [entry] = [e for e in rules_for("gateway", imported.documents, 0).entries if e.hosts]
+    [entry] = [rule for rule in rules_for("gateway", imported.documents, 0).entries if rule.hosts]
     assert (entry.request_headers.add, entry.cors.credentials) == ((("x-from", "edge"),), True)
     callee = rules_for("s", imported.documents, 0)
     [call], [limit] = callee.calls, callee.limits
@@ -193,7 +193,9 @@ spring.cloud.gateway:
     own, calls = rules_for("gateway", imported.documents, 0), rules_for("s", imported.documents, 0)
     for path, wanted in (("/export/1", []), ("/a", [9]), ("/b/1", [1]), ("/c/1", [1])):
         seen = explain_entry(own, "gateway", "a.test", request_from(path=path)).request
-        assert [e.attempt_timeout_s for e in calls.calls if holds(e.match, seen)] == wanted, path
+        assert [
+            call.attempt_timeout_s for call in calls.calls if holds(call.match, seen)
+        ] == wanted, path
 
 
 def test_a_time_out_is_not_doubled_by_a_retry() -> None:
@@ -218,7 +220,9 @@ def test_the_server_of_a_url_gets_its_own_name() -> None:
 - {{id: c, uri: "ws://files", predicates: [Path=/c], filters: [SetRequestHostHeader=c.test]}}
 - {{id: d, uri: "lb://ORDER-SERVICE:8080"}}""")
     text = "zuul.routes.a.url=http://files:81\n"
-    plain, kept = (Imported(text + e, tool=zuul) for e in ("", "zuul.add-host-header=true"))
+    plain, kept = (
+        Imported(text + setting, tool=zuul) for setting in ("", "zuul.add-host-header=true")
+    )
     assert [
         (entry.target, dict(entry.request_headers.set).get("host"))
         for entry in (*spring.entries, *plain.entries, *kept.entries)
@@ -257,11 +261,14 @@ spring.cloud.gateway:
 def test_routes_with_hosts_keep_their_order() -> None:
     """`*` stands for one label, and `**` for any number."""
     routes = ["Host=a.test", "Path=/first", "Host=*.b.test", "Host=**.b.test", "Host=api.**"]
-    lines = (f"- {{uri: 'lb://s{n}', predicates: ['{e}']}}\n" for n, e in enumerate(routes))
+    lines = (f"- {{uri: 'lb://s{n}', predicates: ['{route}']}}\n" for n, route in enumerate(routes))
     imported = Imported(ROUTES + "".join(lines))
     hosts = {"a.test": "s0", "x.b.test": "s2", "x.y.b.test": "s3", "b.test": "s3", "api.c": "s4"}
     assert {host: imported.way("/", host).rstrip("/") for host in hosts} == hosts
-    assert [imported.way("/first", e) for e in ("a.test", "x.b.test")] == ["s0/first", "s1/first"]
+    assert [imported.way("/first", host) for host in ("a.test", "x.b.test")] == [
+        "s0/first",
+        "s1/first",
+    ]
 
 
 def test_a_group_of_weights_becomes_one_entry() -> None:
@@ -336,7 +343,7 @@ zuul:
     assert {path: imported.way(path) for path in ways} == ways
     calls = [rules_for(service, imported.documents, 0).calls[0] for service in "ab"]
     assert [call.attempt_timeout_s for call in calls] == [3, 0.8]
-    assert [(e.rewrites_back, e.timeout_s or 0) for e in imported.entries] == [
+    assert [(entry.rewrites_back, entry.timeout_s or 0) for entry in imported.entries] == [
         (True, 0),
         (False, 0),
         (True, 7),

@@ -89,7 +89,10 @@ def test_the_older_of_two_resources_for_a_host_wins() -> None:
     heads = {n: f"name: r{n}, creationTimestamp: '202{n}-01-01T00:00:00Z'" for n in (2, 1)}
     found = from_istio(
         *(routed(f"{TO}, timeout: {n}s", head) for n, head in heads.items()),
-        *(policy(f"connectionPool: {{tcp: {{maxConnections: {n}}}}}", e) for n, e in heads.items()),
+        *(
+            policy(f"connectionPool: {{tcp: {{maxConnections: {n}}}}}", head)
+            for n, head in heads.items()
+        ),
     )
     [call] = rules(found, "call")
     assert (call.timeout_s, call.connections.max) == (1, 1)
@@ -426,7 +429,9 @@ def test_a_rule_on_a_route_goes_to_its_service(
 ) -> None:
     """Regression: the route's id became the service, so the starter applied nothing."""
     found = _with_routes(f"resource: {route}, {rule}")
-    assert ([e.service for e in documents(found)] if found.rules else [None]) == [service]
+    assert ([document.service for document in documents(found)] if found.rules else [None]) == [
+        service
+    ]
     assert says(found, note)
 
 

@@ -53,7 +53,10 @@ def test_braces_are_plain_text_outside_paths() -> None:
     """A header pattern with braces fits only that text, and needs no newer SDK."""
     document = limit("{headers: {path: '/{id}'}}")
     fitting = compile_match(document.rules[0].match)
-    assert [fitting(PlainRequest(headers={"path": e})) for e in ("/{id}", "/7")] == [True, False]
+    assert [fitting(PlainRequest(headers={"path": path})) for path in ("/{id}", "/7")] == [
+        True,
+        False,
+    ]
     assert features_of(document) == {"limit"}
 
 

@@ -140,7 +140,9 @@ def test_comments_in_json_change_no_import() -> None:
       "count": 5, /* per
       second */ "grade": 1// QPS
     }]"""
-    first, second = (convert(sentinel.carry_over, {"f": e}, "web") for e in (plain, commented))
+    first, second = (
+        convert(sentinel.carry_over, {"f": text}, "web") for text in (plain, commented)
+    )
     assert (first, first.rules) == (second, 1)
 
 

@@ -116,7 +116,9 @@ def test_long_checks_wait_in_a_bounded_queue() -> None:
             ssgovern.connect(f"127.0.0.1:{stage.ready.port}", runtime=runtime) as registry,
         ):
             queue = WorkerQueue(runtime)
-            ann, bob = (RuleStore(registry, author=e, worker_queue=queue) for e in ("ann", "bob"))
+            ann, bob = (
+                RuleStore(registry, author=author, worker_queue=queue) for author in ("ann", "bob")
+            )
             checks = [ann.check(text) for _ in range(limits.WORKER_QUEUE_MAX)]
             first, *_, last, other = await asyncio.gather(
                 *checks, bob.check(text), return_exceptions=True

@@ -61,8 +61,17 @@ def test_a_call_tree_adds_up_hops_across_collectors(stores: Stores, tmp_path: Pa
         tree, limited = stores.ask(query, other), stores.ask(query, other, visible=["web"])
     assert tree.requests == 2
     assert [
-        (e.depth, e.service, e.route, e.per_request, e.errors, e.share, e.own_share, e.is_queued)
-        for e in tree.hops
+        (
+            hop.depth,
+            hop.service,
+            hop.route,
+            hop.per_request,
+            hop.errors,
+            hop.share,
+            hop.own_share,
+            hop.is_queued,
+        )
+        for hop in tree.hops
     ] == [
         (0, "web", "POST /buy", 1, 0, 1, 0.15, False),
         (1, "orders", "GET /o", 1, 0, 0.6, 0.3, False),

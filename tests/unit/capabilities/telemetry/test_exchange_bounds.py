@@ -42,7 +42,9 @@ def serving(*connections: Serve) -> Iterator[int]:
 
 def answering(*answers: bytes) -> Serve:
     """Answer requests without bodies."""
-    return lambda connection: [connection.recv(4_096) and connection.sendall(e) for e in answers]
+    return lambda connection: [
+        connection.recv(4_096) and connection.sendall(answer) for answer in answers
+    ]
 
 
 def trickling(head: bytes) -> Serve:

@@ -62,7 +62,10 @@ def test_failed_spans_show_though_the_gateway_saw_status_200(
     stores: Stores, by: Any, spans: int
 ) -> None:
     """Each call still counts once, also if the spans are a sample."""
-    good = [calls("orders", [0.01] * 100, AT_MS, version=e, instance=e) for e in ("v1", "v2")]
+    good = [
+        calls("orders", [0.01] * 100, AT_MS, version=version, instance=version)
+        for version in ("v1", "v2")
+    ]
     stores.send("report", report("gateway", calls=good, attempts=good))
     for version, status in (("v1", {}), ("v2", _FAILED)):
         made = [span(SERVER, {_STATUS: 200}, at_ms=AT_MS, status=status) for _ in range(spans)]

@@ -179,7 +179,9 @@ def test_a_collector_knows_how_much_history_fits(tmp_path: Path) -> None:
             stores.maintain(7_200)
         records = stores.writer.records
         hours = [records.history.fitting_hours]
-        size_bytes = sum(e.stat().st_size for e in tmp_path.glob(f"records/{NOW_MS // 1000}.*"))
+        size_bytes = sum(
+            path.stat().st_size for path in tmp_path.glob(f"records/{NOW_MS // 1000}.*")
+        )
         records.maintain(stores.now_ms // 1000, 72 * 3_600, 5 * size_bytes)
         assert [*hours, records.history.fitting_hours] == [None, 10]
     advice = short_history({"id": "a", "fitting_hours": 10, "records_hours": 72}, NOW_MS)

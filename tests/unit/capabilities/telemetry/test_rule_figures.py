@@ -44,7 +44,10 @@ def test_a_rule_has_its_own_counts_and_those_of_its_resource() -> None:
         counts("gateway", 0, 4, source="proxy", rule="orders.limit#old"),
     ]
     found = figures_of("orders", [check_text(text).document for text in texts], counted, 0)
-    assert {e.id.partition("#")[2]: (*e.total[1:3], e.resources, e.is_gone) for e in found} == {
+    assert {
+        figures.id.partition("#")[2]: (*figures.total[1:3], figures.resources, figures.is_gone)
+        for figures in found
+    } == {
         "a": (11, 22, ["/a"], False),
         "all": (30, 40, [INBOUND], False),
         "web": (0, 3, ["orders"], False),
@@ -97,8 +100,24 @@ def test_an_offered_rule_reaches_its_resource(
         (40, 0, [counts("orders", 0, 10, source="proxy", rule="r")], 0.25),
         (30, 0, [counts("gateway", 30, 10, source="proxy", rule="r")], 0.25),
         (0, 0, [counts("gateway", 0, 10, source="proxy", rule="r")], 1),
-        (0, 0, [counts("orders", n, 10, resource=e) for n, e in ((5, "/a"), (30, INBOUND))], 0.25),
-        (0, 0, [counts("web", 30, n, resource=e) for n, e in ((0, HOST), (10, f"{HOST}/a"))], 0.25),
+        (
+            0,
+            0,
+            [
+                counts("orders", n, 10, resource=resource)
+                for n, resource in ((5, "/a"), (30, INBOUND))
+            ],
+            0.25,
+        ),
+        (
+            0,
+            0,
+            [
+                counts("web", 30, n, resource=resource)
+                for n, resource in ((0, HOST), (10, f"{HOST}/a"))
+            ],
+            0.25,
+        ),
         (30, 10, [counts("web", 5, 10, resource="orders")], 0.5),
     ],
 )
@@ -116,7 +135,11 @@ def test_a_subscription_is_idle_only_if_its_calls_would_be_counted() -> None:
     figures |= {f"p{n}_ms": 0 for n in (50, 90, 95, 99)}
     graph = CallGraph.model_validate(
         {"since_ms": 0, "until_ms": 0, "missing": []}
-        | {"services": [{"service": e, "reports": True, **figures} for e in ("sdk", "xds")]}
+        | {
+            "services": [
+                {"service": service, "reports": True, **figures} for service in ("sdk", "xds")
+            ]
+        }
         | {"edges": [{"caller": "xds", "callee": "b", "side": "caller", "layers": [], **figures}]}
     )
     following = [
@@ -124,8 +147,8 @@ def test_a_subscription_is_idle_only_if_its_calls_would_be_counted() -> None:
         for name in ("sdk", "xds", "plain")
     ]
     registering = [
-        pb.ServiceClient(session_id=e.session_id, registers=[e.session_id.decode()])
-        for e in following
+        pb.ServiceClient(session_id=client.session_id, registers=[client.session_id.decode()])
+        for client in following
     ]
     answers = [pb.ServiceClientsResponse(clients=clients) for clients in (following, registering)]
     found = Subscriptions.of(answers, {"sdk", "xds", "plain", "a", "b"}).unmeasured(graph)

@@ -81,7 +81,9 @@ def test_moves_are_listed_and_never_dated_early(
 ) -> None:
     """Regression: a rollback was left out, and a day's list dated a start minutes too early."""
     found = listed(calls_of(*runs), hours)
-    assert [text for _, text in found] == [f"{e} (time known to within 10 s)" for _, e in wanted]
+    assert [text for _, text in found] == [
+        f"{text} (time known to within 10 s)" for _, text in wanted
+    ]
     for (ago, _), (truly_ago, _) in zip(found, wanted, strict=True):
         assert 0 <= truly_ago - ago <= 10
 
@@ -118,7 +120,9 @@ def test_failing_calls_are_followed_to_their_end() -> None:
 
     async def ask(query: Any) -> Any:
         wanted = set(query.focus.services)
-        return SimpleNamespace(edges=[e for e in edges if wanted & {e.caller, e.callee}])
+        return SimpleNamespace(
+            edges=[edge for edge in edges if wanted & {edge.caller, edge.callee}]
+        )
 
     callees = asyncio.run(behind_failures(ask, graph_query({}, "gateway")))
     assert callees == ["web", "orders", "stock"]

@@ -94,7 +94,9 @@ def test_the_slowest_service_is_the_one_that_others_wait_for() -> None:
         edge(("search", "payments"), 1, 800),
     ]
     judged = graph.judged(CallGraph.model_construct(edges=edges, services=services))
-    assert [(e.calls.service, e.condition) for e in graph.slowest(judged.values())] == [
+    assert [
+        (service.calls.service, service.condition) for service in graph.slowest(judged.values())
+    ] == [
         ("payments", "slow"),
         ("search", "slow"),
         ("web", "waiting"),
@@ -156,7 +158,9 @@ def test_a_wrong_clock_does_not_stretch_a_trace(error_us: int) -> None:
         span(4, 9, start_us + 2 * error_us, 30),
     ]
     rows = waterfall(sorted(spans, key=lambda trace_span: trace_span.start_us))
-    assert [(e.depth, e.start_us, e.own_us, bool(e.moved_us), e.is_orphan) for e in rows] == [
+    assert [
+        (row.depth, row.start_us, row.own_us, bool(row.moved_us), row.is_orphan) for row in rows
+    ] == [
         (0, 0, 20, False, False),
         (1, 10, 60, True, False),
         (2, 15, 20, True, False),
@@ -208,7 +212,9 @@ def test_measures_read_the_names_of_other_runtimes(
     key: str, samples: list[tuple[str, str, float]], expected: float | None
 ) -> None:
     """Containers, host metrics, Java, Go and Node fill the same columns as the SDK."""
-    [measure] = (e for e in (*measures.OF_MACHINES, *measures.OF_RUNTIMES) if e.key == key)
+    [measure] = (
+        measure for measure in (*measures.OF_MACHINES, *measures.OF_RUNTIMES) if measure.key == key
+    )
     assert measure.value(readings_of(samples)) == expected
 
 

@@ -285,7 +285,9 @@ def test_one_jvm_has_charts_of_its_pools(tmp_path: Path) -> None:
     with closing(Stores(tmp_path, now_ms())) as stores:
         for instance in "ab":
             stores.send("report", report("cart", instance=instance, samples=samples))
-        both, one = (Visitor(stores).page(f"/samples?service=cart{e}") for e in ("", "&instance=a"))
+        both, one = (
+            Visitor(stores).page(f"/samples?service=cart{query}") for query in ("", "&instance=a")
+        )
     assert [text in both for text in ("Heap after collection", "Heap by pool")] == [True, False]
     assert "choose an instance" in both
     assert [one.count(f'title="{pool}"') for pool in pools] == [2, 2, 1]
@@ -317,7 +319,9 @@ def test_paging_shows_every_line_once(stores: Stores) -> None:
 def test_pages_stay_small(stores: Stores, monkeypatch: pytest.MonkeyPatch) -> None:
     """With its scripts and styles, no page exceeds 300 KB compressed."""
     monkeypatch.setattr(topology, "_LAID_OUT_HERE_MAX", 2_000)
-    stores.writer.write([TelemetryDelivery("report", e) for e in company(now_ms())], now_ms())
+    stores.writer.write(
+        [TelemetryDelivery("report", report) for report in company(now_ms())], now_ms()
+    )
     visitor = Visitor(stores)
     whole = visitor.page("?ns=big&top=1000&range=15m")
     assert whole.count('class="tm-node') == 300
@@ -369,7 +373,10 @@ def test_a_service_that_reports_only_some_calls_is_marked(
     """Regression: with an agent on only some instances, unknown callers vanished in silence."""
     with closing(Stores(tmp_path, now_ms())) as own:
         at_ms = own.now_ms - 25_000
-        sent = [calls("pay", [0.01] * 50, at_ms, status_class=e) for e in (2, status_class)]
+        sent = [
+            calls("pay", [0.01] * 50, at_ms, status_class=of_class)
+            for of_class in (2, status_class)
+        ]
         own.send("report", report("web", calls=sent))
         own.send(
             "report", report("pay", calls=[calls("", [0.01] * served, at_ms, is_incoming=True)])

@@ -162,7 +162,10 @@ class AlarmWorld:
 
     async def measure(self, rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
         found = {time_ms: {"prod": IntervalData()} for time_ms in starts_ms}
-        windows_s = {10, *(s for e in rules.alarms.values() for s in readings.windows_s(e.when))}
+        windows_s = {
+            10,
+            *(s for alarm in rules.alarms.values() for s in readings.windows_s(alarm.when)),
+        }
         for start_ms, data in found.items():
             story = self.story[: (start_ms - START_MS) // 10_000 + 1]
             data["prod"].instances = {"orders": int(self.story[-1:] != "x")}

@@ -127,8 +127,11 @@ def fired(stores: Stores | None, service: str, when: str) -> dict[str, Any]:
     ledger = AlarmLedger()
     alarm_states.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
     return {
-        f"{e.service} {e.subject}".strip(): (pytest.approx(e.value, rel=0.025), e.scale_out)
-        for e in ledger.events
+        f"{event.service} {event.subject}".strip(): (
+            pytest.approx(event.value, rel=0.025),
+            event.scale_out,
+        )
+        for event in ledger.events
     }
 
 

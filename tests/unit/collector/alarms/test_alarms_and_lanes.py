@@ -40,7 +40,9 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
                 machine=name,
                 version=version,
                 calls=[calls("", [level] * 30, AT_MS, **kind)],
-                samples=[pb.ReportedSample(time_ms=AT_MS, name=e, value=level) for e in names],
+                samples=[
+                    pb.ReportedSample(time_ms=AT_MS, name=name, value=level) for name in names
+                ],
                 logs=[pb.ReportedLog(time_us=1000 * AT_MS, severity=17, body="no")] * bool(lane),
             ),
         )

@@ -103,7 +103,8 @@ async def serving(stores: Stores, cluster: Any) -> AsyncIterator[Send]:
 
                 async def send(method: str, *messages: Any, token: str = "all") -> None:
                     bodies = [
-                        e if isinstance(e, bytes) else e.SerializeToString() for e in messages
+                        message if isinstance(message, bytes) else message.SerializeToString()
+                        for message in messages
                     ]
                     call: Any = channel.stream_unary(method)
                     assert await call(iter(bodies), metadata=[("authentication", token)]) == b""
@@ -138,7 +139,9 @@ def test_the_health_check_needs_no_token_and_follows_readiness() -> None:
         async with grpc.aio.insecure_channel(f"127.0.0.1:{number}") as channel:
             check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
             for cluster.is_ready, status in (False, b"\x08\x02"), (True, b"\x08\x01"):
-                assert [await check(e) for e in (b"", b"\n\x0fskywalking.v3.A")] == [status] * 2
+                assert [await check(body) for body in (b"", b"\n\x0fskywalking.v3.A")] == [
+                    status
+                ] * 2
             assert (await check(b"\n\x05other").code()).name == "NOT_FOUND"
         await port.stop()
 
@@ -148,7 +151,9 @@ def test_the_health_check_needs_no_token_and_follows_readiness() -> None:
 def test_a_trace_with_its_logs_is_found_by_the_printed_id(stores: Stores) -> None:
     """Segments join by their references, and a stream's later log records keep its service."""
     parent = {"trace_id": JAVA_ID, "segment_id": "web.1"}
-    lines = [pb.SwLog(time_ms=AT_MS, context=parent, body={"plain": {"text": e}}) for e in "ab"]
+    lines = [
+        pb.SwLog(time_ms=AT_MS, context=parent, body={"plain": {"text": letter}}) for letter in "ab"
+    ]
     lines[0].service, lines[0].instance = "web", "one"
     lines[1].tags.pairs.extend(pairs({"level": "WARN"}))
     outside = pb.SwLog(time_ms=AT_MS, context={"trace_id": "Ignored_Trace"})
@@ -163,11 +168,11 @@ def test_a_trace_with_its_logs_is_found_by_the_printed_id(stores: Stores) -> Non
     trace = stores.ask(queries.TraceQuery(trace_id=f"TID:{JAVA_ID}"))
     by_service = {member.service: member for member in trace.spans}
     assert by_service["orders"].parent_id == by_service["web"].span_id
-    assert [(e.service, e.level, e.body) for e in trace.logs] == [
+    assert [(log.service, log.level, log.body) for log in trace.logs] == [
         ("web", "info", "a"),
         ("web", "warning", "b"),
     ]
-    assert sorted(bool(e.trace_id) for e in stores.ask(queries.LogsQuery()).logs) == [0, 1, 1]
+    assert sorted(bool(log.trace_id) for log in stores.ask(queries.LogsQuery()).logs) == [0, 1, 1]
 
 
 def test_a_version_comes_from_the_properties_or_from_instances_that_agree(stores: Stores) -> None:

@@ -86,7 +86,7 @@ def test_a_thousand_services_have_roles_that_fit_into_one_response() -> None:
     another = SetRole(least_role(EVERYTHING))
     assert decide_access(usual, another, 0, BUILT_IN).change
     assert change_to_wire(usual.whole()).ByteSize() < sum(
-        e.size_bytes for e in usual.roles.values()
+        role.size_bytes for role in usual.roles.values()
     )
     full = state_of(EVERYTHING)
     with pytest.raises(LimitExceededError, match="all roles together"):

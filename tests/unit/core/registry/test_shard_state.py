@@ -172,7 +172,9 @@ def test_a_registration_with_a_condition(
     else:
         assert outcome.error is not None
         assert outcome.error.fields["revision"] == str(there)
-    ports = [model_pb2.Instance.FromString(e.encoded).port for e in shard.state.entries()]
+    ports = [
+        model_pb2.Instance.FromString(instance.encoded).port for instance in shard.state.entries()
+    ]
     assert ports == ([2] if holds else [1] * bool(there))
 
 
@@ -398,7 +400,9 @@ def test_a_lagging_subscriber_gets_a_delta(shard: Shard) -> None:
     shard.apply(deregistered("s", "i1"))
     missing = shard.state.catch_up(ORDERS, at(6))
     assert (missing.kind, missing.since, missing.revision) == ("delta", 6, 9)
-    assert [model_pb2.Instance.FromString(e).weight for e in missing.upserted] == [2.0]
+    assert [model_pb2.Instance.FromString(document).weight for document in missing.upserted] == [
+        2.0
+    ]
     assert missing.removed == ["i1"]
 
 

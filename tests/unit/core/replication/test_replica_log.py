@@ -39,7 +39,9 @@ def append(
 
 
 def kinds(effects: list[Effect]) -> list[type]:
-    return [type(e.message) if isinstance(e, Send) else type(e) for e in effects]
+    return [
+        type(effect.message) if isinstance(effect, Send) else type(effect) for effect in effects
+    ]
 
 
 def sent(effects: list[Effect]) -> object:
@@ -117,7 +119,7 @@ def test_conflicting_entries_are_truncated(make: Callable[..., ReplicaLog]) -> N
     effects = replica.on_append(append(5, (2, 4), entries(5, 5, 6)))
     persist = effects[1]
     assert isinstance(persist, Persist)
-    assert (persist.keep, [e.revision for e in persist.entries]) == (4, [5, 6])
+    assert (persist.keep, [item.revision for item in persist.entries]) == (4, [5, 6])
     assert replica.log.tail == LogPosition(5, 6)
 
 

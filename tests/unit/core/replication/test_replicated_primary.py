@@ -81,7 +81,9 @@ def held(primary: ReplicatedPrimary, node: NodeId, revision: int, life: int = 1)
     """Deliver a replica's acknowledgement and return the revisions that it commits."""
     said = Appended(SHARD, node, life, primary.epoch, revision, primary.version)
     effects = primary.on_appended(said)
-    return [p.revision for e in effects if isinstance(e, Commit) for p in e.proposals]
+    return [
+        p.revision for effect in effects if isinstance(effect, Commit) for p in effect.proposals
+    ]
 
 
 def own(primary: ReplicatedPrimary, revision: int) -> list[int]:
@@ -325,7 +327,9 @@ def test_a_new_primary_ignores_a_dropped_copy() -> None:
     own(primary, 11)
     # An in-sync replica has kept its copy since it joined, so an older row version is fine.
     effects = primary.on_appended(Appended(SHARD, C, 1, 5, 11, version=6))
-    assert [p.revision for e in effects if isinstance(e, Commit) for p in e.proposals] == [11]
+    assert [
+        p.revision for effect in effects if isinstance(effect, Commit) for p in effect.proposals
+    ] == [11]
     assert asked(primary.on_appended(Appended(SHARD, B, 1, 5, 11, version=6))) == []
     assert asked(primary.on_tick(1)) == []
     assert asked(primary.on_appended(Appended(SHARD, B, 1, 5, 11, version=9))) == [(ME, B, C)]
@@ -450,7 +454,7 @@ def test_a_proposal_carries_epoch_version_and_sessions(make: Make) -> None:
     primary = make(ME)
     own(primary, 11)
     held(primary, B, 11, life=4)
-    (question,) = [e for e in primary.on_tick(1) if isinstance(e, ProposeInSync)]
+    (question,) = [effect for effect in primary.on_tick(1) if isinstance(effect, ProposeInSync)]
     assert question == ProposeInSync(SHARD, ME, 5, 1, (Member(ME, 1), Member(B, 4)))
 
 

@@ -51,9 +51,9 @@ def test_where_two_logs_may_agree(
 
 def test_a_batch_is_bounded_but_not_empty(log: ShardLog) -> None:
     """A batch obeys its limits, except that an oversized entry is sent alone."""
-    assert [e.revision for e in log.entries(11, 2, 100)] == [12, 13]
-    assert [e.revision for e in log.entries(11, 9, 8)] == [12, 13]
-    assert [e.revision for e in log.entries(11, 9, 1)] == [12]
+    assert [item.revision for item in log.entries(11, 2, 100)] == [12, 13]
+    assert [item.revision for item in log.entries(11, 9, 8)] == [12, 13]
+    assert [item.revision for item in log.entries(11, 9, 1)] == [12]
     assert log.entries(15, 9, 9) == []
 
 

@@ -36,7 +36,9 @@ def test_lists_are_empty_whatever_is_stored(
 
         before = await answers()
         # Unlike Consul's, these answers must not look like a service without instances.
-        lookups = {f"{e}/service/web": (403, "Permission denied") for e in ("catalog", "health")}
+        lookups = {
+            f"{api}/service/web": (403, "Permission denied") for api in ("catalog", "health")
+        }
         assert {path: answer[:2] for path, answer in before.items()} == TOKENLESS_READS | lookups
         waiting = asyncio.create_task(http.get("/v1/catalog/services?index=1"))
         web = {"Name": "web", "Port": 80}

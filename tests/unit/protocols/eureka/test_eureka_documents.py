@@ -128,7 +128,10 @@ def test_deltas_lead_every_client_to_the_full_list(steps: list[tuple[str, str, A
                 client[listed.app, listed.instance.id] = listed.status
                 if listed.action == "DELETED":
                     del client[listed.app, listed.instance.id]
-            assert client == {(e.app, e.instance.id): e.status for e in applications.all()}
+            assert client == {
+                (instance.app, instance.instance.id): instance.status
+                for instance in applications.all()
+            }
             assert client.keys() == {(app.upper(), name) for app, name in stored}
             assert hash_of(Counter(client.values())) == applications.hash
         elif what is not None:

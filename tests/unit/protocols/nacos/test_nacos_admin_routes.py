@@ -123,7 +123,9 @@ def test_a_script_for_nacos_3_keeps_working(tmp_path: Path) -> None:
         instance = {"serviceName": "db", "ip": "127.0.0.1", "port": 1}
         assert await data("POST", "admin/ns/instance", **instance, weight=2) == "ok"
         assert await data("PUT", "admin/ns/instance/partial", **instance, enabled=False) == "ok"
-        assert [(e.weight, e.enabled) for e in await served.registry.get("db")] == [(200, False)]
+        assert [(member.weight, member.enabled) for member in await served.registry.get("db")] == [
+            (200, False)
+        ]
         assert await data("DELETE", "admin/ns/instance", **instance) == "ok"
         assert not await served.registry.get("db")
 

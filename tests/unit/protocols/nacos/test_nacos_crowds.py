@@ -81,7 +81,9 @@ def test_a_change_that_clients_cannot_see_is_not_pushed(
             await new.ok("SubscribeServiceRequest", serviceName="s", subscribe=True)
             await new.until_pushed([1001])
             await new.register("s", 1002)
-            assert 1002 in [e["port"] for e in (await reader.pushed())["serviceInfo"]["hosts"]]
+            assert 1002 in [
+                host["port"] for host in (await reader.pushed())["serviceInfo"]["hosts"]
+            ]
 
     with_nacos(tmp_path, body)
 

@@ -793,7 +793,11 @@ def test_listeners_are_followers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
         async def followers() -> dict[str, tuple[int, bool]]:
             found = (await centre.followers("a")).subscribers
-            return {e.client_name: (e.version, e.behind_s > 0) for e in found if e.version}
+            return {
+                subscriber.client_name: (subscriber.version, subscriber.behind_s > 0)
+                for subscriber in found
+                if subscriber.version
+            }
 
         async def poll(content: str) -> None:
             form = {"Listening-Configs": f"a\2DEFAULT_GROUP\2{md5(content)}\1"}

@@ -33,7 +33,9 @@ async def _import(served: Served) -> None:
     access, plan = AccessAdministration(served.registry), plan_import(accounts())
     await store_key(served.registry, TokenKey(SECRET), None)
     for role, _ in plan.roles:
-        await access.set_role(role.name, [(e.namespace, e.service, e.actions) for e in role.grants])
+        await access.set_role(
+            role.name, [(grant.namespace, grant.service, grant.actions) for grant in role.grants]
+        )
     for user in plan.users:
         await access.import_user(user.name, user.password_hash, user.roles, None)
     await access.set_user("ann", create=True, password=OWN, roles=["reader"])
@@ -211,7 +213,9 @@ def test_a_wrong_password_locks_out_no_other_client_at_its_address(tmp_path: Pat
 
     async def body(served: Served) -> None:
         async def statuses(passwords: list[str]) -> list[int]:
-            answers = await asyncio.gather(*(_log_in(served, "nacos", e) for e in passwords))
+            answers = await asyncio.gather(
+                *(_log_in(served, "nacos", password) for password in passwords)
+            )
             return [response.status_code for response in answers]
 
         for wrong in ("stale", "mistyped"):
@@ -284,7 +288,10 @@ def test_a_converted_user_logs_in_and_replaces_a_weak_password(tmp_path: Path) -
         access, eureka = AccessAdministration(served.registry), served.http["eureka"]
         tries = ("shop", PASSWORDS["shop"]), ("shop", "wrong"), ("ann", "nacos"), ("eve", "x")
         # The form keeps the name that was entered.
-        [page] = {(await log_in(*e)).text.replace(f'value="{e[0]}"', "", 1) for e in tries}
+        [page] = {
+            (await log_in(*attempt)).text.replace(f'value="{attempt[0]}"', "", 1)
+            for attempt in tries
+        }
         assert "access users convert" in page
         assert "转为普通用户" in page
         ticket = await _ticket(served, "nacos")
@@ -303,7 +310,7 @@ def test_a_converted_user_logs_in_and_replaces_a_weak_password(tmp_path: Path) -
         assert (await log_in("nacos", OWN)).status_code == 303
         assert await _status(served, old_token("nacos")) == 403
         state = (await access.show()).state
-        assert not any(e.is_refusal for e in plan_import(accounts(), state).remarks)
+        assert not any(remark.is_refusal for remark in plan_import(accounts(), state).remarks)
 
     _with_console(tmp_path, body)
 
@@ -331,7 +338,11 @@ def test_a_converted_user_gains_no_rules_and_no_secrets(tmp_path: Path) -> None:
             theirs = person.configuration
             await theirs.publish("orders.yaml", "a: 1")
             await person.register("orders", host="10.0.0.1", port=1)
-            assert [e.name for e in await theirs.items()] == ["cipher-db", "orders.yaml", "own"]
+            assert [item.name for item in await theirs.items()] == [
+                "cipher-db",
+                "orders.yaml",
+                "own",
+            ]
             for refused in (
                 lambda: theirs.get(rules),
                 lambda: theirs.delete(rules),

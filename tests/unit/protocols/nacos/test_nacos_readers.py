@@ -106,7 +106,9 @@ def test_clients_are_named_by_their_service(tmp_path: Path) -> None:
             await naming.register("order-api", 1001)
             await naming.ok("SubscribeServiceRequest", serviceName="stock", subscribe=True)
             found = await registry.capability("rules").callers(registry._key("stock", "default"))
-            assert [e.client_name for e in found.subscribers if e.port] == ["order-api (Nacos)"]
+            assert [
+                subscriber.client_name for subscriber in found.subscribers if subscriber.port
+            ] == ["order-api (Nacos)"]
             for client in (own, other):
                 await listen(client, dataId="shared.yml")
                 await listen(client, dataId="order-api-dev.yml")

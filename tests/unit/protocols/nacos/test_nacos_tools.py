@@ -126,7 +126,9 @@ def test_an_export_is_imported_with_its_attributes(tmp_path: Path) -> None:
         new = (await http.get(f"{CONFIGS}?exportV2=true")).content
         assert await imported({"file": ("a.zip", new)}) == {"succCount": 2, "skipCount": 0}
         copy = (await http.get(CONFIGS, params=item | {"tenant": "dev", "show": "all"})).json()
-        assert [copy[e] for e in ("desc", "type", "appName", "configTags")] == [*more.values()]
+        assert [copy[field] for field in ("desc", "type", "appName", "configTags")] == [
+            *more.values()
+        ]
         found = await http.get(f"{CONFIGS}?search=accurate&tenant=dev&config_tags=big,other")
         assert [page_item["dataId"] for page_item in found.json()["pageItems"]] == ["a.yml"]
         files = zipped({"G/b": "3", "G/c": "4", "loose": "5"})
@@ -204,7 +206,9 @@ def test_listings_have_only_the_items_of_nacos_clients(tmp_path: Path) -> None:
             assert [item["content"] for item in found["pageItems"]] == contents
         exported = (await http.get(f"{CONFIGS}?export=true")).content
         assert zipfile.ZipFile(io.BytesIO(exported)).namelist() == ["DEFAULT_GROUP/a"]
-        assert [e["configCount"] for e in (await http.get(NAMESPACES)).json()["data"]] == [1, 0]
+        assert [
+            namespace["configCount"] for namespace in (await http.get(NAMESPACES)).json()["data"]
+        ] == [1, 0]
 
     with_nacos(tmp_path, body)
 

@@ -131,7 +131,10 @@ class Collectors:
         self.loses_answers = False
 
     async def collectors(self, _: object = None) -> list[pb.CollectorAddress]:
-        return [pb.CollectorAddress(id=e, is_available=e not in self.down) for e in self.stores]
+        return [
+            pb.CollectorAddress(id=store, is_available=store not in self.down)
+            for store in self.stores
+        ]
 
     async def send(self, to: pb.CollectorAddress, report: Any) -> pb.TelemetryReceipt:
         stored = self.stores[to.id].send("report", report.SerializeToString())
@@ -150,7 +153,9 @@ class Collectors:
 @pytest.fixture
 def collectors(tmp_path: Path) -> Iterator[Collectors]:
     with ExitStack() as stack:
-        yield Collectors({e: stack.enter_context(closing(Stores(tmp_path / e))) for e in "ab"})
+        yield Collectors(
+            {name: stack.enter_context(closing(Stores(tmp_path / name))) for name in "ab"}
+        )
 
 
 def test_an_interval_is_stored_once_whichever_collectors_are_up(collectors: Collectors) -> None:
@@ -231,7 +236,9 @@ def test_two_nodes_read_a_process_with_one_kind_of_request(
 
     asyncio.run(run())
     ranges = [(ms, ms + 9_999) for ms in range(START_MS, START_MS + 30_000, 10_000)]
-    assert {*asked} == {b"GET /metric?startTime=%d&endTime=%d HTTP/1.0" % e for e in ranges}
+    assert {*asked} == {
+        b"GET /metric?startTime=%d&endTime=%d HTTP/1.0" % bounds for bounds in ranges
+    }
     assert collectors.passed() == 10
     assert "is skipped: its status is not 200" in caplog.text
 

@@ -83,7 +83,7 @@ def test_on_the_zookeeper_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
     def seen() -> Weights:
         urls = [urlsplit(unquote_plus(url)) for url in lists[-1]]
-        return {e.port or 0: parse_qs(e.query).get("weight", [""])[0] for e in urls}
+        return {result.port or 0: parse_qs(result.query).get("weight", [""])[0] for result in urls}
 
     async def body(served: Served) -> None:
         await provide(served)
@@ -110,7 +110,7 @@ def test_on_the_nacos_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
             async def receive() -> None:
                 while True:
                     rows = (await client.pushed())["serviceInfo"]["hosts"]
-                    lists.append({e["port"]: e["metadata"].get("weight", "") for e in rows})
+                    lists.append({row["port"]: row["metadata"].get("weight", "") for row in rows})
 
             await client.ok("SubscribeServiceRequest", serviceName=INTERFACE, subscribe=True)
             async with asyncio.TaskGroup() as tasks:

@@ -58,8 +58,8 @@ def test_each_entry_is_returned_once(found: dict[int, list[int]], limit: int) ->
     """Paging returns each entry once, newest first per node, even if clocks were set back."""
     nodes = {node: entries(node, sorted_or_not) for node, sorted_or_not in found.items()}
     told = walk(nodes, limit)
-    assert sorted((e.node_id, e.number) for e in told) == sorted(
-        (e.node_id, e.number) for kept in nodes.values() for e in kept
+    assert sorted((entry.node_id, entry.number) for entry in told) == sorted(
+        (entry.node_id, entry.number) for kept in nodes.values() for entry in kept
     )
     for node in nodes:
         numbers = [entry.number for entry in told if entry.node_id == node]
@@ -70,7 +70,9 @@ def test_each_entry_is_returned_once(found: dict[int, list[int]], limit: int) ->
 def test_pages_are_ordered_by_time(found: dict[int, list[int]], limit: int) -> None:
     """With monotonic clocks, entries from all nodes are returned newest first."""
     told = walk({node: entries(node, sorted(times_ms)) for node, times_ms in found.items()}, limit)
-    assert [entry.time_ms for entry in told] == sorted((e.time_ms for e in told), reverse=True)
+    assert [entry.time_ms for entry in told] == sorted(
+        (entry.time_ms for entry in told), reverse=True
+    )
 
 
 def test_entries_added_during_paging_are_omitted() -> None:

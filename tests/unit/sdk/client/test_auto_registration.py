@@ -113,7 +113,7 @@ def test_a_stop_outlasts_the_caches_of_other_registries_clients(
     async def program(runtime: SimRuntime) -> None:
         registry, loop = connect(runtime), asyncio.get_running_loop()
         async with AutoRegistration(
-            registry, "orders", 80, lambda *e: said.append(e), listens_at
+            registry, "orders", 80, lambda *args: said.append(args), listens_at
         ) as own:
             own.want(Status.UP)
             await until(lambda: own.registration is not None, 5.0)

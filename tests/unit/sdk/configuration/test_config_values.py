@@ -270,7 +270,8 @@ def test_pydantic_keeps_its_own_features() -> None:
 def test_a_validator_of_pydantic_sees_undeclared_keys() -> None:
     class Settings(pydantic.BaseModel):
         disks: Annotated[
-            list[Disk], pydantic.BeforeValidator(lambda old: [{"path": e["dir"]} for e in old])
+            list[Disk],
+            pydantic.BeforeValidator(lambda old: [{"path": values["dir"]} for values in old]),
         ]
 
     assert read("disks: [{dir: /a}]", Settings).disks == [Disk("/a")]

@@ -82,7 +82,7 @@ def test_a_marked_request_fails_and_keeps_its_response(get: Any) -> None:
         (2, True),
         (2, False),
     ]
-    assert [(e.failed, e.attributes["error.type"]) for e in report.spans] == [
+    assert [(span.failed, span.attributes["error.type"]) for span in report.spans] == [
         (True, "ConnectionError")
     ]
 
@@ -99,4 +99,4 @@ def test_a_call_that_its_callers_limit_refuses_is_no_error() -> None:
     core.counts.span_sink, core.counts.sample_share = spans.append, 1
     assert core.call() == "!limit"
     report = _reported(core, spans)
-    assert ([e.status_class for e in report.calls], report.spans[0].failed) == ([4], False)
+    assert ([calls.status_class for calls in report.calls], report.spans[0].failed) == ([4], False)

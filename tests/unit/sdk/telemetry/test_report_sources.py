@@ -37,7 +37,10 @@ NAMES = [field.name for field in fields(ReportSettings)]
 
 
 def values_of(readings: list[Measurement]) -> dict[str, float]:
-    return {" ".join([e.name, *(value for _, value in e.labels)]): e.value for e in readings}
+    return {
+        " ".join([measurement.name, *(value for _, value in measurement.labels)]): measurement.value
+        for measurement in readings
+    }
 
 
 # --- settings ------------------------------------------------------------------------------

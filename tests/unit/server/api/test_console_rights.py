@@ -169,7 +169,7 @@ def test_a_preset_makes_a_role_for_each_namespace() -> None:
     """A new user gets only the preset's roles, not those that were ticked and then hidden."""
     form = {"name": ["eve"], "preset": ["developer"], "namespaces": ["a, b"], "roles": ["admin"]}
     *roles, user = ask("users", "add", form)[1].asked
-    assert [(e[1][0], e[1][1][0][:2]) for e in roles] == [
+    assert [(role[1][0], role[1][1][0][:2]) for role in roles] == [
         ("a-developer", ("a", "*")),
         ("b-developer", ("b", "*")),
     ]

@@ -538,7 +538,11 @@ def test_the_description_is_served_and_complete(site: Site) -> None:
     "operation",
     # `test_http_fuzz.py` checks `getReporting`, which needs a whole node.
     # `openStream` answers with a WebSocket, whose messages `support.streamers` checks.
-    [e for e in OPERATIONS if e.method == "GET" and e.id not in ("getReporting", "openStream")],
+    [
+        operation
+        for operation in OPERATIONS
+        if operation.method == "GET" and operation.id not in ("getReporting", "openStream")
+    ],
     ids=lambda operation: operation.id,
 )
 def test_responses_match_their_schemas(operation: Operation, site: Site) -> None:

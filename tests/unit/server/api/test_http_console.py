@@ -247,7 +247,9 @@ def test_health_checks_are_shown_with_their_remedies(level: Level, headline: str
     health = asyncio.run(site.health())
     alone = views.overview(renderers()["zh"], ClusterSummary(site), health)
     assert f"<h2>{headline}</h2>" in alone.pieces["health"]
-    overview, cluster = (ask(site, f"{e}?lang=zh", headers=HTML).text for e in ("/", "/cluster"))
+    overview, cluster = (
+        ask(site, f"{path}?lang=zh", headers=HTML).text for path in ("/", "/cluster")
+    )
     for page in (overview, cluster):
         assert "各节点的 &lt;b&gt; 不一致" in page
         assert "请在每个节点上设置相同的值" in page

@@ -127,9 +127,13 @@ def test_warnings_keep_no_arguments_from_outside_the_core() -> None:
 def test_half_of_a_protocol_behind_a_firewall_is_a_fault(first: str, second: str) -> None:
     """A protocol that is closed altogether may be meant for other machines."""
     closed, open_ = {1: "no", 2: "no"}, {1: "", 2: ""}
-    assert [e.level for e in closed_ports({first: open_, second: closed})] == ["warning"]
-    assert [e.level for e in closed_ports({first: closed, second: closed})] == ["advice"] * 2
-    assert [e.level for e in closed_ports({first: {1: "", 2: "no"}})] == ["warning"]
+    assert [finding.level for finding in closed_ports({first: open_, second: closed})] == [
+        "warning"
+    ]
+    assert [finding.level for finding in closed_ports({first: closed, second: closed})] == [
+        "advice"
+    ] * 2
+    assert [finding.level for finding in closed_ports({first: {1: "", 2: "no"}})] == ["warning"]
 
 
 def test_a_node_of_a_forming_cluster_is_not_told_to_move_its_data() -> None:

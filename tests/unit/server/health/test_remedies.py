@@ -29,7 +29,7 @@ def test_a_node_that_runs_is_mended_rather_than_replaced(cause: Cause, words: st
     away = found("node-away.candidate", "degraded", [3], name="n3", lost="")
     sent = from_wire([to_wire(finding) for finding in check_nodes(reports, (1, 2))])
     findings = list(with_causes([away, *sent]))
-    assert [(e.level, words in e.remedy) for e in findings] == [
+    assert [(finding.level, words in finding.remedy) for finding in findings] == [
         ("degraded", True),
         ("warning", True),
     ]

@@ -91,9 +91,9 @@ class FakeWal:
     def of(self, shard: ShardId) -> list[tuple[int, int, int]]:
         """Return kind, epoch and revision of a shard's records, except commit markers."""
         return [
-            (e.kind, e.epoch, e.revision)
-            for e in self.written
-            if e.shard == shard and e.kind != COMMITTED
+            (entry.kind, entry.epoch, entry.revision)
+            for entry in self.written
+            if entry.shard == shard and entry.kind != COMMITTED
         ]
 
 

@@ -113,8 +113,10 @@ def test_a_restore_keeps_the_data_under_new_epochs() -> None:
     new = run(recovered(machine, NEW))
     for before, after in zip(old.states, new.states, strict=True):
         after.validate()
-        was, now = (list(read_instances(e.encoded for e in s.entries())) for s in (before, after))
-        revisions = [before.services[e.key].revision for e in before.entries()]
+        was, now = (
+            list(read_instances(entry.encoded for entry in s.entries())) for s in (before, after)
+        )
+        revisions = [before.services[entry.key].revision for entry in before.entries()]
         assert now == [
             replace(instance, healthy=False, lease_ms=limits.RESTORE_GRACE_MS, revision=revision)
             for instance, revision in zip(was, revisions, strict=True)

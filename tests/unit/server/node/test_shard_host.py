@@ -149,7 +149,11 @@ def test_the_commit_position_is_logged() -> None:
         await settle()
         node.held(2)
         await asyncio.sleep(1)
-        noted = [(e.shard, e.epoch, e.revision) for e in node.wal.written if e.kind == COMMITTED]
+        noted = [
+            (entry.shard, entry.epoch, entry.revision)
+            for entry in node.wal.written
+            if entry.kind == COMMITTED
+        ]
         assert noted == [(SHARD, 1, 2), (OTHER, 1, 1)]
         written = len(node.wal.written)
         await asyncio.sleep(2)

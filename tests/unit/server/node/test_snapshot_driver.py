@@ -162,7 +162,9 @@ def test_a_shard_that_cannot_commit_does_not_keep_the_log_of_all_others() -> Non
     found = run(recover(log_disk, disk, IDENTITY, 1_000, lambda progress: None))
     assert found.states[SHARD].position == LogPosition(1, 1)
     assert found.logs[SHARD].tail == LogPosition(1, 3)
-    assert [entry.body for entry in found.logs[SHARD].between(1, 3)] == [e.body for e in waiting]
+    assert [entry.body for entry in found.logs[SHARD].between(1, 3)] == [
+        entry.body for entry in waiting
+    ]
     assert found.states[OTHER].position == LogPosition(1, 200)
 
 

@@ -140,13 +140,13 @@ class NacosCycle:
     async def _update(self, side: TheirInstances | OurInstances, plan: SidePlan) -> None:
         async def update_one(key: ServiceAddress) -> None:
             update = plan.updates[key]
-            each = update.original if isinstance(update, HandOver) else update.arrived
-            fields = {"service": each.service, "address": each.instance.address}
+            placed = update.original if isinstance(update, HandOver) else update.arrived
+            fields = {"service": placed.service, "address": placed.instance.address}
             try:
                 if isinstance(update, HandOver):
-                    await self.nacos.hand_over(each)
+                    await self.nacos.hand_over(placed)
                 else:
-                    await side.carry(each, update.wanted)
+                    await side.carry(placed, update.wanted)
                 self._progress.change("change", side.title, fields, str(update))
             except FAILURES as error:
                 if is_outage(error):

@@ -34,14 +34,14 @@ class NacosMembers:
         reached, gaps = {}, []
 
         async def ask(server: OldServer) -> None:
-            one = self._client.at(server)
+            server_client = self._client.at(server)
             try:
-                itself = object_in(await one.get(NacosRoute.MEMBER), "member")
-                rows = objects_in(await one.get(NacosRoute.MEMBERS), "members")
+                itself = object_in(await server_client.get(NacosRoute.MEMBER), "member")
+                rows = objects_in(await server_client.get(NacosRoute.MEMBERS), "members")
             except OldRegistryError as error:
                 gaps.append(str(error))
                 return
-            reached[text_in(itself.get("address"))] = one
+            reached[text_in(itself.get("address"))] = server_client
             views.append([row for row in rows if row.get("state", "UP") in ("UP", "SUSPICIOUS")])
 
         views: list[list[dict[str, object]]] = []

@@ -106,11 +106,11 @@ class NacosSide:
         if previous is not None and _place(previous) != place:
             await self._deregister(previous)
         self._known[place] = None
-        it = copy.instance
+        instance = copy.instance
         metadata = translation.copy_metadata(copy, self._ttl_ms)
         metadata[_BEAT_INTERVAL] = str(self._ttl_ms // 4)
-        is_used = it.healthy and it.enabled and it.status is Status.UP
-        form = self._names(place) | translation.state_fields(it, enabled=is_used)
+        is_used = instance.healthy and instance.enabled and instance.status is Status.UP
+        form = self._names(place) | translation.state_fields(instance, enabled=is_used)
         form |= {"enable": form["enabled"], "metadata": json.dumps(metadata)}
         await self._client.change(NacosRoute.REGISTER, {}, form)
         self._disabled_copies.pop(place, None)
@@ -266,14 +266,14 @@ def read_nacos_items(rows: object, item_group: str | None) -> list[OldItem]:
     items = []
     for row in objects_in(rows, "configuration"):
         _, group, name = NacosKey.of_row("", row)
-        it, group = translation.nacos_item(name, row), item_group or our_group(group)
+        item, group = translation.nacos_item(name, row), item_group or our_group(group)
         labels = {
-            key: text for key, text in ((APP_LABEL, it.app), (KEY_LABEL, it.data_key)) if text
+            key: text for key, text in ((APP_LABEL, item.app), (KEY_LABEL, item.data_key)) if text
         }
         # With the data key, a client would try to decrypt the content again.
-        dropped = (KEY_LABEL,) if it.is_secret else ()
-        kind = it.type if it.type in _TYPES else None
-        items.append(OldItem(group, name, it.content, kind, labels, it.is_secret, dropped))
+        dropped = (KEY_LABEL,) if item.is_secret else ()
+        kind = item.type if item.type in _TYPES else None
+        items.append(OldItem(group, name, item.content, kind, labels, item.is_secret, dropped))
     return items
 
 

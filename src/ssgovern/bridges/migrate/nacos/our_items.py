@@ -66,7 +66,10 @@ class OurItems:
 
         async def items(place: tuple[str, str]) -> dict[ServiceKey, int]:
             listed = await (await self._of(place[0])).items(group=place[1])
-            return {ServiceKey(*place, e.name): max(e.version.version, e.trial) for e in listed}
+            return {
+                ServiceKey(*place, item.name): max(item.version.version, item.trial)
+                for item in listed
+            }
 
         places = [group_key for found in await for_each(namespaces, groups) for group_key in found]
         return {
@@ -174,9 +177,9 @@ class OurItems:
     ) -> ConfigVersion:
         nodes = (await self._client.registry(key.namespace)).capability("config")
 
-        async def send(each: pb.ConfigVersion) -> pb.PublishConfigResponse:
+        async def send(version: pb.ConfigVersion) -> pb.PublishConfigResponse:
             request = pb.PublishConfigRequest(
-                item=key_to_wire(key), version=each, if_version=newest, secret=secret
+                item=key_to_wire(key), version=version, if_version=newest, secret=secret
             )
             # Nacos may have a name that is the id of another namespace, and the move must go on.
             request.force = records.is_namespace_record(key, self._names)

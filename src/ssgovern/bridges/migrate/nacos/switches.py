@@ -384,14 +384,14 @@ class SwitchTracker:
 
     def _keep_stranded(self, lost: Collection[str], now_s: float) -> None:
         def is_here(key: ServiceAddress) -> bool:
-            it = self._ours.present.get(key)
-            return it is not None and it.instance.healthy and it.connection not in lost
+            ours = self._ours.present.get(key)
+            return ours is not None and ours.instance.healthy and ours.connection not in lost
 
         def is_there(key: ServiceAddress) -> bool:
-            it = self._nacos.present.get(key)
+            theirs = self._nacos.present.get(key)
             is_fresh = now_s - self._nacos.listed_at_s < _EVIDENCE_S
             is_handed = self._states.get(key, _SETTLED).handed is not None
-            return is_fresh and it is not None and it.instance.healthy and not is_handed
+            return is_fresh and theirs is not None and theirs.instance.healthy and not is_handed
 
         listed = chain(self._ours.present, self._nacos.present)
         for placed in self._way_back.find_stranded(is_here, is_there, now_s, listed):
@@ -479,5 +479,5 @@ def _is_several(instances: Sequence[PlacedInstance]) -> bool:
     return count_processes(instances) > 1 and len({instance.service for instance in instances}) > 1
 
 
-def _is_persistent(each: PlacedInstance) -> bool:
-    return each.lifespan is Lifespan.PERSISTENT
+def _is_persistent(placed: PlacedInstance) -> bool:
+    return placed.lifespan is Lifespan.PERSISTENT

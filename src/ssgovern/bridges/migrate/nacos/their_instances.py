@@ -243,22 +243,24 @@ class TheirInstances:
         fields = state_fields(wanted.instance, enabled=wanted.instance.enabled)
         await self._write(NacosRoute.UPDATE, arrived, fields | {"metadata": json.dumps(changed)})
 
-    async def _write(self, route: NacosRoute, each: PlacedInstance, fields: Parameters) -> None:
-        answer = await self._send(route, each, fields)
+    async def _write(self, route: NacosRoute, placed: PlacedInstance, fields: Parameters) -> None:
+        answer = await self._send(route, placed, fields)
         if answer.status != 200 and _OTHER_KIND in answer.body:
-            self._is_persistent[each.place] = not self._has_persistent(each)
-            answer = await self._send(route, each, fields)
+            self._is_persistent[placed.place] = not self._has_persistent(placed)
+            answer = await self._send(route, placed, fields)
         self._client.confirm(answer)
 
-    def _has_persistent(self, each: PlacedInstance) -> bool:
-        return self._is_persistent.get(each.place, each.lifespan is Lifespan.PERSISTENT)
+    def _has_persistent(self, placed: PlacedInstance) -> bool:
+        return self._is_persistent.get(placed.place, placed.lifespan is Lifespan.PERSISTENT)
 
-    async def _send(self, route: NacosRoute, each: PlacedInstance, fields: Parameters) -> OldAnswer:
-        query = self.their_key(each.place).of_service() | {
-            "ip": each.ip,
-            "port": str(each.instance.port),
-            "clusterName": translation.nacos_cluster(each),
-            "ephemeral": str(not self._has_persistent(each)).lower(),
+    async def _send(
+        self, route: NacosRoute, placed: PlacedInstance, fields: Parameters
+    ) -> OldAnswer:
+        query = self.their_key(placed.place).of_service() | {
+            "ip": placed.ip,
+            "port": str(placed.instance.port),
+            "clusterName": translation.nacos_cluster(placed),
+            "ephemeral": str(not self._has_persistent(placed)).lower(),
             **fields,
         }
         # A cluster of Nacos routes a write by its query, and only metadata may be too long for it.

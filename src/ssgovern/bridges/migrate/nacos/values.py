@@ -143,10 +143,12 @@ class PlacedInstance(SideInstance):
     """The id of the gRPC connection that has registered it at our port."""
 
 
-def as_placed(each: SideInstance) -> PlacedInstance:
+def as_placed(side_instance: SideInstance) -> PlacedInstance:
     """Return an instance that a mirror has passed on."""
-    assert isinstance(each, PlacedInstance), "both sides of this bridge list only such instances"
-    return each
+    assert isinstance(side_instance, PlacedInstance), (
+        "both sides of this bridge list only such instances"
+    )
+    return side_instance
 
 
 def shown(place: ServiceKey) -> str:

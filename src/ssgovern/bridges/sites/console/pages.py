@@ -21,7 +21,11 @@ def add(site: Site) -> None:
 
 async def _dead_links(site: Site, call: ConsoleCall) -> OverviewPart:
     say, linked = call.renderer.say, site.summary.linked_namespaces()
-    names = tuple(e for e in linked if site.allows(call, "read", ServiceKey(e, status.GROUP, "*")))
+    names = tuple(
+        namespace
+        for namespace in linked
+        if site.allows(call, "read", ServiceKey(namespace, status.GROUP, "*"))
+    )
 
     async def ask() -> dict[str, list[status.LinkedSite]]:
         registry_of = site.backend.cluster_client.registry

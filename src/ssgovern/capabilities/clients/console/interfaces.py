@@ -89,7 +89,9 @@ async def _read(site: Site, call: ConsoleCall, key: ServiceKey) -> DubboInterfac
     elif own := [instance for instance in own if is_of_dubbo(instance.metadata)]:
         services = await (await search_for(site, call)).services_of(key.service)
         mine = (
-            e.service for e in services if e[:2] == key[:2] and e.service.startswith(_PROVIDERS)
+            service_key.service
+            for service_key in services
+            if service_key[:2] == key[:2] and service_key.service.startswith(_PROVIDERS)
         )
         names = sorted(service.removeprefix(_PROVIDERS) for service in mine)
     else:
@@ -117,9 +119,16 @@ async def _read(site: Site, call: ConsoleCall, key: ServiceKey) -> DubboInterfac
     for program in followers.programs:
         routes = [by_topic[topic_of(CONFIG, service_key)] for service_key in program.listens]
         lists = (by_topic[service_key] for service_key in program.subscribes)
-        for interface in (*routes, *(e for e in lists if program.application not in e.providers)):
+        for interface in (
+            *routes,
+            *(
+                dubbo_interface
+                for dubbo_interface in lists
+                if program.application not in dubbo_interface.providers
+            ),
+        ):
             if program.application or not any(
-                program.address in e for e in interface.consumers.values()
+                program.address in consumer for consumer in interface.consumers.values()
             ):
                 interface.consumers.setdefault(program.application, set()).add(program.address)
     is_cut = is_cut or len(names) > len(found) or followers.more or bool(followers.failed)
@@ -150,9 +159,12 @@ async def _defined(
         with suppress(ValueError, TypeError, KeyError, AttributeError, RecursionError):
             stated = json.loads(content)["parameters"]
             parts = stated["interface"], stated.get("version", ""), stated.get("group", "")
-            one = _interface(name := ":".join(parts).replace("$", _NESTED))
-            one.methods, one.providers = _methods(stated), {key.service: {e.address for e in own}}
-            found[name] = one
+            interface = _interface(name := ":".join(parts).replace("$", _NESTED))
+            interface.methods, interface.providers = (
+                _methods(stated),
+                {key.service: {instance.address for instance in own}},
+            )
+            found[name] = interface
     return found, is_cut
 
 
@@ -167,7 +179,9 @@ async def _contents(
         return {}, False
     if isinstance(found, SsGovernError):
         raise found
-    for key in (key_from_wire(e.item) for e in found.items if e.item.service.endswith(endings)):
+    for key in (
+        key_from_wire(item.item) for item in found.items if item.item.service.endswith(endings)
+    ):
         with suppress(NotFoundError):
             contents[key] = (await items.version(key)).content
     return contents, len(found.items) == request.page_size
@@ -180,9 +194,9 @@ async def hits(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
     wanted, found = text.replace("$", _NESTED).casefold(), []
     for key in keys:
         if key.service.startswith(_PROVIDERS) and wanted in key.service.split(":")[1].casefold():
-            one = _interface(key.service.removeprefix(_PROVIDERS))
-            place = " · ".join(filter(None, (one.version, one.group, place_of(key))))
-            found.append(SearchHit(one.name, service_url(key), place))
+            interface = _interface(key.service.removeprefix(_PROVIDERS))
+            place = " · ".join(filter(None, (interface.version, interface.group, place_of(key))))
+            found.append(SearchHit(interface.name, service_url(key), place))
     request = FindConfigRequest(group="mapping", name=wanted, page_size=_MAPPINGS_MAX)
     for item, content in (await _contents(site, call, request))[0].items():
         applications = content.decode(errors="replace").split(",")

@@ -161,7 +161,8 @@ def _lines(item: ItemDifference, source: str, target: str) -> Iterator[str]:
         else:
             yield f"  differs: {key}"
             yield from (
-                f"    {label}: {_bracketed(e)}" for label, e in zip(labels, marks, strict=True)
+                f"    {label}: {_bracketed(mark)}"
+                for label, mark in zip(labels, marks, strict=True)
             )
     for _, own, other in item.respelled:
         yield f"  spelled differently: {own} in {source}, {other} in {target}"
@@ -187,7 +188,9 @@ def _short(value: str | None) -> str:
 
 
 def _bracketed(parts: Marked) -> str:
-    return "".join(f"[[{e.text}]]" if e.differs else e.text for e in parts).replace("\n", ", ")
+    return "".join(f"[[{part.text}]]" if part.differs else part.text for part in parts).replace(
+        "\n", ", "
+    )
 
 
 def _document(item: ItemDifference) -> dict[str, object]:

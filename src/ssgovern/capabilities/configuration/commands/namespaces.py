@@ -57,7 +57,13 @@ async def list_namespaces(target: Target) -> None:
         )
     else:
         rows = [
-            (e.id, e.name or "-", "yes" if e.is_production else "-", e.description) for e in found
+            (
+                namespace.id,
+                namespace.name or "-",
+                "yes" if namespace.is_production else "-",
+                namespace.description,
+            )
+            for namespace in found
         ]
         print_table(("ID", "NAME", "PRODUCTION", "DESCRIPTION"), rows)
 

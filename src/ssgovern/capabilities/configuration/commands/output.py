@@ -38,7 +38,10 @@ def print_published(
     """Print the result of a publication."""
     print_review(version.warnings)
     if target.json:
-        print_json(document(name, version) | {"review": [e._asdict() for e in version.warnings]})
+        print_json(
+            document(name, version)
+            | {"review": [warning._asdict() for warning in version.warnings]}
+        )
     elif not version.version:
         click.echo(
             f"proposed {visible(name)}: somebody else has to approve it, with"

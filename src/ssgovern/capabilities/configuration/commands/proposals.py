@@ -88,7 +88,15 @@ async def inbox(target: Target) -> int:
         return EXIT_OK
     if more:
         click.echo("Waiting for your approval:")
-        rows = [(f"{e.kind} of {e.name}", e.summary, authors[e.author], e.command) for e in more]
+        rows = [
+            (
+                f"{proposal.kind} of {proposal.name}",
+                proposal.summary,
+                authors[proposal.author],
+                proposal.command,
+            )
+            for proposal in more
+        ]
         print_table(("WHAT", "CHANGE", "BY", "TO APPROVE"), rows)
     elif not found.to_review:
         click.echo("Nothing is waiting for your review.")
@@ -102,7 +110,8 @@ async def inbox(target: Target) -> int:
 
 async def _authors(registry: Registry, found: Sequence[ConfigProposal]) -> dict[str, str]:
     return await shown_authors(
-        registry, (e for proposal in found for e in (proposal.version.author, proposal.state_by))
+        registry,
+        (user for proposal in found for user in (proposal.version.author, proposal.state_by)),
     )
 
 

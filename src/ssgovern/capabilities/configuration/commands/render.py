@@ -45,7 +45,7 @@ Examples:
       --check 'nginx -t' --reload 'nginx -s reload'
   ss-govern config render app.ini.j2 --out app.ini --once
 A template (Jinja) reads items and services, and is rendered again when they change:
-  {% for each in service("payments") %}server {{ each.address }};{% endfor %}
+  {% for instance in service("payments") %}server {{ instance.address }};{% endfor %}
   workers {{ config("shop.yaml").workers }};    text("banner.txt") is the text of an item
 service() returns the available instances. After a failure, the last good file stays and
 the command retries; with --once it exits with an error. `config publish --wait` and `drain`

@@ -177,7 +177,9 @@ async def wait_for_programs(
         )
         if delivery.complete or loop.time() + _PAUSE_S >= deadline_s:
             print_warnings(name, programs)
-            if ports := [_UNCOUNTED[e] for e in found.unconfirmed_ports if e in _UNCOUNTED]:
+            if ports := [
+                _UNCOUNTED[port] for port in found.unconfirmed_ports if port in _UNCOUNTED
+            ]:
                 click.echo(
                     f"warning: {visible(name)}: {' and '.join(ports)} may follow it too. They"
                     " cannot confirm a version, and are not counted",

@@ -32,7 +32,11 @@ def strict_options[**P, T](function: Callable[P, T]) -> Callable[P, T]:
 
 def print_review(warnings: Sequence[ChangeWarning]) -> None:
     """Print the first warnings, each with its code."""
-    lines = [*dict.fromkeys(f"warning: {visible(e.message)} [{e.code}]" for e in warnings)]
+    lines = [
+        *dict.fromkeys(
+            f"warning: {visible(warning.message)} [{warning.code}]" for warning in warnings
+        )
+    ]
     for line in lines[:_LISTED_MAX]:
         click.echo(line, err=True)
     if more := len(lines[_LISTED_MAX:]):

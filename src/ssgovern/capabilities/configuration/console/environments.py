@@ -74,7 +74,7 @@ async def _page(site: Site, call: ConsoleCall) -> Response:
         (await site.namespaces.chosen(call)).name,
     )
     to, group, item, to_item = (
-        call.query.get(e, "").strip() for e in ("to", "group", "item", "to_item")
+        call.query.get(field, "").strip() for field in ("to", "group", "item", "to_item")
     )
     group = typed_group(group.strip(ALL)) or (DEFAULT_GROUP if item else "")
     to_item, found, fault = item and (to_item or item), None, ""
@@ -118,29 +118,35 @@ async def _place(stored: ItemsFor, namespace: str, group: str, name: str) -> Pla
 async def _review(site: Site, call: ConsoleCall) -> Response:
     stored, piece = ItemsFor.request(site, call.scope), call.renderer.piece
     try:
-        it = await _promotion(site, call, await form_of(call, _FIELDS_MAX))
-        await stored.validate(it.key, it.wanted)
+        promotion = await _promotion(site, call, await form_of(call, _FIELDS_MAX))
+        await stored.validate(promotion.key, promotion.wanted)
     except _SHOWN as error:
         return html(piece("config_alert", _translated(call, error)))
     compared = None
-    if not it.present.secret:
-        contents = it.present.content, it.wanted.content
+    if not promotion.present.secret:
+        contents = promotion.present.content, promotion.wanted.content
         compared = await site.worker_queue.do(_ASKER, previewed_difference, *contents)
-    warnings = await replacement_warnings(call, stored, [it.key])
-    warnings += await stored.warnings(it.key, it.wanted)
-    return html(piece("config_promotion", it.key, it.changed, compared, warnings, it.seen))
+    warnings = await replacement_warnings(call, stored, [promotion.key])
+    warnings += await stored.warnings(promotion.key, promotion.wanted)
+    return html(
+        piece(
+            "config_promotion", promotion.key, promotion.changed, compared, warnings, promotion.seen
+        )
+    )
 
 
 async def _publish(site: Site, call: ConsoleCall) -> Response:
     stored, form = ItemsFor.request(site, call.scope), await form_of(call, _FIELDS_MAX)
-    it, say = await _promotion(site, call, form), call.renderer.say
-    if form.get("seen") != [it.seen]:
+    promotion, say = await _promotion(site, call, form), call.renderer.say
+    if form.get("seen") != [promotion.seen]:
         raise RevisionConflictError(say("compare_again"), command="compare")
-    answer = await stored.publish(it.key, it.wanted, if_version=it.present.version)
-    forget_item(call, it.key)
+    answer = await stored.publish(
+        promotion.key, promotion.wanted, if_version=promotion.present.version
+    )
+    forget_item(call, promotion.key)
     forget_survey(call, stored)
     done = "did_config_publish" if answer.version.version else "did_config_propose"
-    return action_response(say(done, name=it.key.service, n=answer.version.version))
+    return action_response(say(done, name=promotion.key.service, n=answer.version.version))
 
 
 async def _promotion(site: Site, call: ConsoleCall, form: Mapping[str, list[str]]) -> _Promotion:

@@ -100,13 +100,19 @@ async def items(site: Site, call: ConsoleCall) -> View:
         waiting = await waiting_in(call, stored, filters.ns, filters.group)
     else:
         found = await find(call, stored, _request(filters))
-        waiting = [e for e in survey.waiting if filters.covers(e.item.namespace, e.item.group)]
+        waiting = [
+            proposal
+            for proposal in survey.waiting
+            if filters.covers(proposal.item.namespace, proposal.item.group)
+        ]
     fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     if isinstance(found, SsGovernError):
         found = Found([], [], None)
     is_search = bool(filters.q or filters.text)
     here = sum(n for place, n in survey.counts.items() if filters.covers(*place))
-    elsewhere = [] if owner else [e for e in survey.counts.items() if not filters.covers(*e[0])]
+    elsewhere = (
+        [] if owner else [entry for entry in survey.counts.items() if not filters.covers(*entry[0])]
+    )
     matches = None
     if is_search and elsewhere and not (found.items or found.end or fault):
         everywhere = filters._replace(ns="", group="", after=ServiceKey("", "", ""))
@@ -182,4 +188,6 @@ async def _of_service(
     if isinstance(found, SsGovernError):
         return found
     # Items in a capability's format, such as rules, have pages of their own.
-    return found._replace(items=[e for e in found.items if claim_on(e.item.service) is None])
+    return found._replace(
+        items=[item for item in found.items if claim_on(item.item.service) is None]
+    )

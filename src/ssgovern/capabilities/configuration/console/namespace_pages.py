@@ -74,7 +74,11 @@ def approvals_in(site: Site, namespaces: Iterable[str]) -> dict[str, Approval]:
 def _access_of(site: Site, *, with_users: bool) -> access_pb2.AccessChanged:
     """Return this node's roles that grant approval, and if asked its users."""
     state = EMPTY_ACCESS if site.access is None else site.access.state
-    roles = (e for e in state.roles.values() if any(APPROVE in grant.actions for grant in e.grants))
+    roles = (
+        role
+        for role in state.roles.values()
+        if any(APPROVE in grant.actions for grant in role.grants)
+    )
     users = state.users if with_users else {}
     return state_to_show(AccessState(users, roles={role.name: role for role in roles}))
 
@@ -83,7 +87,9 @@ async def _form(site: Site, call: ConsoleCall) -> Response:
     guards.NAME_NAMESPACE.check(site.actor(call))
     id_, state = call.query.get("id", ""), _access_of(site, with_users=True)
     approval = approval_of(state, id_)
-    users = [e.name for e in state.users if may_review(e) or e.name in approval.reviewers]
+    users = [
+        user.name for user in state.users if may_review(user) or user.name in approval.reviewers
+    ]
     is_enforced = site.access is not None and site.access.enforced
     values = {"id": id_, "approval": approval, "users": sorted(users), "is_enforced": is_enforced}
     values["seen"] = _seen(site, await _names(site), id_) if id_ else ""

@@ -60,9 +60,11 @@ async def previews(
     found = (await queries.proposals())[::-1]
     last = next((proposal for proposal in found if is_own(call, proposal)), None)
 
-    def is_shown(each: pb.ConfigProposal) -> bool:
-        state = each.status.state
-        is_wanted = each.version.proposal == chosen or (each is last and state == Status.REFUSED)
+    def is_shown(proposal: pb.ConfigProposal) -> bool:
+        state = proposal.status.state
+        is_wanted = proposal.version.proposal == chosen or (
+            proposal is last and state == Status.REFUSED
+        )
         return state in (Status.OPEN, Status.OUTDATED) or (is_wanted and state != Status.APPROVED)
 
     shown = [

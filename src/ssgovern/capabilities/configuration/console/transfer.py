@@ -298,7 +298,10 @@ def _placed(
     items: Iterable[Unpacked], namespace: str, group: str
 ) -> list[tuple[ServiceKey, Unpacked]]:
     """Return items with their destinations. Without `group`, each keeps its own."""
-    return [(valid_key(namespace, group or e.group or DEFAULT_GROUP, e.name), e) for e in items]
+    return [
+        (valid_key(namespace, group or item.group or DEFAULT_GROUP, item.name), item)
+        for item in items
+    ]
 
 
 def _unpacked(key: ServiceKey, version: pb.ConfigVersion) -> Unpacked:

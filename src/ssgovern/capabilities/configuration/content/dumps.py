@@ -48,10 +48,14 @@ class Dump:
         """`tenant` is the id of that namespace; it may be empty if the dump has only one."""
         script, self.form = read_saved(_read(file), encoding)
         rows = list(rows_in(script, {name: columns.split() for name, columns in _COLUMNS.items()}))
-        names = {_tenant(e): e.text("tenant_name") for e in rows if e.table == _NAMESPACES}
+        names = {
+            _tenant(sql_row): sql_row.text("tenant_name")
+            for sql_row in rows
+            if sql_row.table == _NAMESPACES
+        }
         rows = [sql_row for sql_row in rows if sql_row.table != _NAMESPACES]
         self.tenant = _chosen(
-            sorted({_tenant(e) for e in rows if e.table == _ITEMS}), names, tenant
+            sorted({_tenant(sql_row) for sql_row in rows if sql_row.table == _ITEMS}), names, tenant
         )
         self.listing = ArchiveListing()
         self._contents: dict[str, bytes] = {}
@@ -118,7 +122,10 @@ def _chosen(tenants: list[str], names: dict[str, str], asked: str) -> str:
         )
     if asked in tenants or (not asked and len(tenants) == 1):
         return asked or tenants[0]
-    listed = ", ".join(f"{e} ({names[e]})" if names.get(e, e) != e else e for e in tenants)
+    listed = ", ".join(
+        f"{tenant} ({names[tenant]})" if names.get(tenant, tenant) != tenant else tenant
+        for tenant in tenants
+    )
     raise InvalidArgumentError(
         f"the dump has items of Nacos's namespaces {listed}: choose one with --tenant",
         field="tenant",

@@ -69,7 +69,11 @@ class Repository:
 
     def _list(self, folder: Path) -> None:
         parts = folder.relative_to(self._top).parts
-        matching = [e for e in self._patterns if len(e) == len(parts) and _leads_to(parts, e)]
+        matching = [
+            pattern
+            for pattern in self._patterns
+            if len(pattern) == len(parts) and _leads_to(parts, pattern)
+        ]
         self._searched.update(matching)
         for path in sorted(folder.iterdir()):
             name = path.relative_to(self._top).as_posix()
@@ -77,7 +81,9 @@ class Repository:
                 self.listing.leave_out(*note)
             elif path.is_symlink():
                 self.listing.leave_out(name, "link")
-            elif path.is_dir() and any(_leads_to((*parts, path.name), e) for e in self._patterns):
+            elif path.is_dir() and any(
+                _leads_to((*parts, path.name), pattern) for pattern in self._patterns
+            ):
                 self._list(path)
             elif path.is_dir() or (parts and not matching):
                 self.listing.leave_out(name, "not_searched")
@@ -127,7 +133,7 @@ class Repository:
             self._files[item.name] = self._ranked(item.path, documents)
             notes = dict.fromkeys(_remarks(item, raw, content, documents))
             remarks = self.listing.remarks
-            remarks += [e for e in notes if e not in remarks]
+            remarks += [note for note in notes if note not in remarks]
         return Unpacked("", item.name, item.type, None, None, content, form)
 
     def differences(self, stored: Iterable[str]) -> list[TransferNote]:

@@ -61,7 +61,10 @@ class SpringDocument(NamedTuple):
     @property
     def platforms(self) -> list[str]:
         """The cloud platforms to which the document is limited; empty if it is not."""
-        return [e.lower() for e in self.settings.get("spring.config.activate.oncloudplatform", [])]
+        return [
+            setting.lower()
+            for setting in self.settings.get("spring.config.activate.oncloudplatform", [])
+        ]
 
     @property
     def included(self) -> list[str]:

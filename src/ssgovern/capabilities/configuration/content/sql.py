@@ -73,7 +73,9 @@ def rows_in(script: str, usual: Mapping[str, Sequence[str]]) -> Iterator[SqlRow]
     filled: set[str] = set()
     for statement in _statements(script):
         verb, line = statement[0].name, statement[0].line
-        if verb == "set" and any("NO_BACKSLASH_ESCAPES" in e.text.upper() for e in statement):
+        if verb == "set" and any(
+            "NO_BACKSLASH_ESCAPES" in token.text.upper() for token in statement
+        ):
             raise _fault(line, "dump the table again without the mode NO_BACKSLASH_ESCAPES")
         table, rest = _table_of(statement, usual)
         if not table:
@@ -84,7 +86,9 @@ def rows_in(script: str, usual: Mapping[str, Sequence[str]]) -> Iterator[SqlRow]
                 for tokens_of_value in _listed(iter(rest[1:]), line)
                 if tokens_of_value
             )
-            created[table] = [e.name for e in columns if not _NO_COLUMN.fullmatch(e.text.lower())]
+            created[table] = [
+                token.name for token in columns if not _NO_COLUMN.fullmatch(token.text.lower())
+            ]
         elif verb in ("insert", "replace"):
             filled.add(table)
             yield from _inserted(table, rest, line, created.get(table), usual[table])

@@ -36,11 +36,15 @@ def changed_winners(files: Mapping[str, RankedFile]) -> list[str]:
     """
     stems = {name.rpartition(".")[0] for name in files}
     shared = {stem for stem in stems if stem.partition("-")[0] == _SHARED}
-    conditions = (c for e in files.values() for document in e.documents for c in document.condition)
+    conditions = (
+        c for file in files.values() for document in file.documents for c in document.condition
+    )
     profiles = {name.partition("-")[2] for name in shared} - {""}
     profiles |= {"default", *re.findall(r"[\w.-]+", " ".join(conditions))}
     # A name does not show whether orders-eu is an application, so it is one unless eu is a profile.
-    applications = {min(stem.removesuffix(f"-{e}") for e in profiles) for stem in stems - shared}
+    applications = {
+        min(stem.removesuffix(f"-{profile}") for profile in profiles) for stem in stems - shared
+    }
     changes = {
         change
         for application in (_SHARED, *applications)
@@ -62,7 +66,9 @@ def _changes(files: Mapping[str, RankedFile], application: str, profile: str) ->
         theirs += sorted(level, key=lambda file: file.rank, reverse=True)
     if ours == theirs:
         return
-    platforms = {e for file in ours for document in file.documents for e in document.platforms}
+    platforms = {
+        platform for file in ours for document in file.documents for platform in document.platforms
+    }
     for platform in ("", *platforms):
         before = _winners(theirs, profile, platform)
         for name, (path, key, value) in _winners(ours, profile, platform).items():
@@ -93,7 +99,9 @@ def _may_apply(document: SpringDocument, profile: str, platform: str) -> bool:
     if document.platforms and platform not in document.platforms:
         return False
     try:
-        return not document.condition or any(holds(e, [profile]) for e in document.condition)
+        return not document.condition or any(
+            holds(condition, [profile]) for condition in document.condition
+        )
     except InvalidArgumentError:
         # A placeholder may make the condition valid.
         return True

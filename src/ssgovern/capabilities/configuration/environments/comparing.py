@@ -71,7 +71,8 @@ async def compare(
         raise InvalidArgumentError(KeyProblem.SAME_PLACE(), field="to")
     ours, listed = await _listed(source), await _listed(target)
     theirs = {
-        (source.group or group, source.name or name): e for (group, name), e in listed.items()
+        (source.group or group, source.name or name): version
+        for (group, name), version in listed.items()
     }
     names = sorted({*ours, *theirs})
     if not names:

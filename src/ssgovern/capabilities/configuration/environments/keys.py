@@ -66,7 +66,9 @@ def spelling_of(key: str) -> list[str]:
 @lru_cache(maxsize=4096)
 def path_of(key: str) -> tuple[str, ...]:
     """Return what all spellings of a flat key have in common. Brackets keep a part as it is."""
-    return tuple(e[1:-1] if e[0] == "[" else relaxed(e) for e in elements(key))
+    return tuple(
+        element[1:-1] if element[0] == "[" else relaxed(element) for element in elements(key)
+    )
 
 
 def keys_of(syntax: str, content: bytes) -> Keys | None:

@@ -145,4 +145,8 @@ def _with_property(
 
 def _entries(text: str, key: KeyValue) -> list[re.Match[str]]:
     flat = {path for path, _ in key.entries}
-    return [e for e in _PROPERTY.finditer(text) if flat & properties_documents(e[0])[0].keys()]
+    return [
+        match
+        for match in _PROPERTY.finditer(text)
+        if flat & properties_documents(match[0])[0].keys()
+    ]

@@ -35,15 +35,27 @@ class _YamlText:
         if syntax == "json":
             # JSON is YAML, except for tabs and escaped surrogates. The positions stay the same.
             parsed = re.sub(r"\\u[dD][89a-fA-F]", r"\\u01", text.replace("\t", " "))
-        spans = ((e.start_mark.index, e.end_mark.index) for e in yaml.scan(parsed, _LOADER))
+        spans = (
+            (token.start_mark.index, token.end_mark.index) for token in yaml.scan(parsed, _LOADER)
+        )
         self._tokens = [(start, end) for start, end in spans if start < end]
-        roots = (e for e in yaml.compose_all(parsed, _LOADER) if not e.tag.endswith(":null"))
+        roots = (
+            document
+            for document in yaml.compose_all(parsed, _LOADER)
+            if not document.tag.endswith(":null")
+        )
         documents = spring_documents(f".{syntax}", text.encode())
-        self.documents = [(e.scope, root) for e, root in zip(documents, roots, strict=False)]
+        self.documents = [
+            (document.scope, root) for document, root in zip(documents, roots, strict=False)
+        ]
 
     def roots(self, profile: str) -> list[yaml.MappingNode]:
         """Return the documents for a profile."""
-        return [e for of, e in self.documents if of == profile and isinstance(e, yaml.MappingNode)]
+        return [
+            root
+            for of, root in self.documents
+            if of == profile and isinstance(root, yaml.MappingNode)
+        ]
 
     def trails(self, id_: KeyId) -> list[_Trail]:
         """Return the ways to a key and to its parents; of equal ones, the last is in force."""

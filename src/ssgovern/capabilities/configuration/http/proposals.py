@@ -58,13 +58,13 @@ async def decision(context: ApiContext, request: ApiRequest) -> Answer:
 
 def _body(found: pb.ConfigProposal) -> bodies.ConfigProposal:
     fields = version_body(found.item.service, found.version).model_dump()
-    it = proposal_from_wire(found)
+    proposal = proposal_from_wire(found)
     return bodies.ConfigProposal(
         **fields,
-        base=it.base,
-        state=it.state,
-        state_by=it.state_by,
-        state_at_ms=it.state_at_ms,
-        state_version=it.state_version,
-        reason=it.reason,
+        base=proposal.base,
+        state=proposal.state,
+        state_by=proposal.state_by,
+        state_at_ms=proposal.state_at_ms,
+        state_version=proposal.state_version,
+        reason=proposal.reason,
     )

@@ -83,7 +83,9 @@ async def warnings_of(
                 yield ChangeWarning(code, message, key.service)
     for capability in capabilities().values():
         own = [
-            e for e in changes if claim_on(e.key.service) and capability.item_mark in e.key.service
+            change
+            for change in changes
+            if claim_on(change.key.service) and capability.item_mark in change.key.service
         ]
         if own and capability.item_review:
             async for warning in capability.item_review()(context, own):
@@ -99,7 +101,11 @@ async def _in_use(context: ReviewContext, key: ServiceKey) -> str:
         return ""
     found = await context.registry.configuration.followers(key.service, group=key.group)
     # Nodes, bridges and commands follow items only for other programs.
-    names = {e.client_name for e in found.subscribers if not e.client_name.startswith("ss-govern ")}
+    names = {
+        subscriber.client_name
+        for subscriber in found.subscribers
+        if not subscriber.client_name.startswith("ss-govern ")
+    }
     named = ", ".join(sorted(names)[:_NAMED_MAX])
     return named and (
         f"running programs follow {key.service}, such as {named}. They may keep its values for now,"

@@ -140,7 +140,7 @@ class ItemsFollower(PollingSubscriber):
 
     def confirmation(self, topic: ServiceKey) -> Confirmation | None:
         self._step()
-        return next((e.confirmed for e in self._uses.values() if e.copy.topic == topic), None)
+        return next((use.confirmed for use in self._uses.values() if use.copy.topic == topic), None)
 
     def close(self) -> None:
         for use in self._uses.values():
@@ -195,7 +195,7 @@ class ItemsFollower(PollingSubscriber):
         for group in dict.fromkeys(group for group, _ in self._uses):
             uses = {name: use for (of, name), use in self._uses.items() if of == group}
             arrived = {name: states[use] for name, use in uses.items() if use in states}
-            found |= {uses[n]: e for n, e in usable({}, arrived, uses.__contains__).items()}
+            found |= {uses[n]: state for n, state in usable({}, arrived, uses.__contains__).items()}
         return found
 
     def _maybe_confirm(self, use: _Use, state: ItemState) -> None:
@@ -218,7 +218,11 @@ def _check_names(items: ItemsFor, keys: Collection[ServiceKey]) -> None:
     A role need not cover `cart-prod.yaml` beside `cart.yaml`, as long as no such item exists.
     """
     unreadable = [service_key for service_key in keys if not items.allows(READ, service_key)]
-    general = [(e.group, *posixpath.splitext(e.service)) for e in keys if e not in unreadable]
+    general = [
+        (service_key.group, *posixpath.splitext(service_key.service))
+        for service_key in keys
+        if service_key not in unreadable
+    ]
     for key in unreadable:
         if not any(
             key.group == group and key.service.startswith(f"{stem}-") and key.service.endswith(end)

@@ -165,17 +165,27 @@ def show(target: Target, rollout: Rollout) -> None:
         ("VERSION", "INSTANCES", "CALLS", "FAILED", "SLOW", "P95", *others),
         [
             [
-                *(name, *map(str, (running, e.calls, e.failed, e.slow)), f"{e.p95_ms:g} ms"),
-                *(str(e.signs.get(signal, 0)) for signal in signals.COUNTED),
+                *(
+                    name,
+                    *map(
+                        str, (running, call_summary.calls, call_summary.failed, call_summary.slow)
+                    ),
+                    f"{call_summary.p95_ms:g} ms",
+                ),
+                *(str(call_summary.signs.get(signal, 0)) for signal in signals.COUNTED),
             ]
-            for name, running, e in sides
+            for name, running, call_summary in sides
         ],
     )
     if rows := summary.route_rows(rollout):
         click.echo()
         print_table(("ROUTE", "VERSION", "CALLS", "FAILED", "4XX", "3XX", "SLOW"), rows)
     notes = summary.notes(rollout) if rollout.is_decided else [wording.caveat(rollout, new)]
-    for line in ("", *filter(None, notes), *(_event_line(rollout, e) for e in rollout.events)):
+    for line in (
+        "",
+        *filter(None, notes),
+        *(_event_line(rollout, event) for event in rollout.events),
+    ):
         click.echo(visible(line))
     for warning in wording.warnings(rollout):
         note(f"warning: {warning}")
@@ -190,15 +200,21 @@ async def show_list(
     elif not rollouts:
         note(otherwise)
     else:
-        authors = await shown_authors(registry, (e.setup.author for e in rollouts))
+        authors = await shown_authors(registry, (rollout.setup.author for rollout in rollouts))
         rows: list[list[str | Cell]] = [
             [
-                *(_time(e.setup.started_ms, "%Y-%m-%d %H:%M"), e.service, wording.title(e)),
-                authors[e.setup.author],
-                _state(e),
-                wording.outcome(e) if e.verdict else f"{e.percent:g}% of the traffic",
+                *(
+                    _time(rollout.setup.started_ms, "%Y-%m-%d %H:%M"),
+                    rollout.service,
+                    wording.title(rollout),
+                ),
+                authors[rollout.setup.author],
+                _state(rollout),
+                wording.outcome(rollout)
+                if rollout.verdict
+                else f"{rollout.percent:g}% of the traffic",
             ]
-            for e in rollouts
+            for rollout in rollouts
         ]
         print_table(("STARTED", "SERVICE", "WHAT", "BY", "STATE", "DETAIL"), rows)
 

@@ -29,7 +29,10 @@ CONSOLE = ConsoleExtension(
         ("post", "/do/rollouts/{namespace}/{group}/{service}/start", "rollouts_start"),
         ("post", "/do/rollouts/{namespace}/{group}/{service}/admit", "rollouts_admit"),
         ("post", "/do/rollouts/{namespace}/{group}/{service}/{n}/{step}/{do}", "rollouts_{do}"),
-        *(("post", f"{_API}{e}", "rollouts_api") for e in ("", "/commands", "/approvals")),
+        *(
+            ("post", f"{_API}{suffix}", "rollouts_api")
+            for suffix in ("", "/commands", "/approvals")
+        ),
     ),
     service_tabs=(ServiceTab("rollouts", page_of, 25),),
 )

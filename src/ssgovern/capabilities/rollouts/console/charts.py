@@ -38,13 +38,16 @@ def _drawn(
     # The judge's baseline may be measured at the callers, so this one comes from the lines' source.
     started_ms = rollout.setup.started_ms - calls.step_ms
     before = [
-        e for series in calls.series for e in series.points if e.calls and e.time_ms <= started_ms
+        point
+        for series in calls.series
+        for point in series.points
+        if point.calls and point.time_ms <= started_ms
     ]
 
     def lines(value: Callable[[CallPoint], float]) -> dict[str, Points]:
         named: dict[str, Points] = {
             series.name or rollout.service: [
-                (e.time_ms, value(e)) for e in series.points if e.calls
+                (point.time_ms, value(point)) for point in series.points if point.calls
             ]
             for series in sorted(calls.series, key=lambda series: series.name == rollout.plan.to)
             if rollout.plan.config
@@ -52,7 +55,7 @@ def _drawn(
         }
         if before:
             usual = sum(value(point) * point.calls for point in before) / sum(
-                e.calls for e in before
+                point.calls for point in before
             )
             times = sorted({point.time_ms for series in calls.series for point in series.points})
             named[Text("baseline", "基线").of(language)] = [(time_ms, usual) for time_ms in times]
@@ -60,11 +63,19 @@ def _drawn(
 
     moves = [next(alike) for _, alike in groupby(rollout.events, lambda event: event.percent)][1:]
     marks = [
-        ChartMark(e.time_ms, "rollout", wording.change(rollout, e, language), f"{e.percent:g}%")
-        for e in moves
+        ChartMark(
+            event.time_ms,
+            "rollout",
+            wording.change(rollout, event, language),
+            f"{event.percent:g}%",
+        )
+        for event in moves
     ]
     axis = TimeAxis(window, calls.step_ms, marks)
-    errors, latency = lines(lambda e: e.errors / e.calls), lines(lambda e: e.p95_ms)
+    errors, latency = (
+        lines(lambda point: point.errors / point.calls),
+        lines(lambda point: point.p95_ms),
+    )
     return [
         axis.chart("errors", formats.SHARES, errors),
         axis.chart("latency", formats.DURATIONS, latency),

@@ -131,7 +131,9 @@ async def _read_standing(site: Site, key: ServiceKey, *, may_count: bool) -> _St
     stored = await DeploymentLedger(site.backend.cluster_client).read(item)
     newest = {deployment.version: deployment for deployment in stored.deployments} if stored else {}
     running = (
-        e for e in newest.values() if e.version in (reported if e.is_reported else registered)
+        deployment
+        for deployment in newest.values()
+        if deployment.version in (reported if deployment.is_reported else registered)
     )
     bad = [
         deployment for deployment in running if deployment.verdict == WORSE or deployment.callers

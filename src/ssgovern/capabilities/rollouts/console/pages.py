@@ -237,7 +237,9 @@ async def _versions(site: Site, call: ConsoleCall) -> Response:
     if site.access is not None:
         site.access.check(call.who, "read", *key)
     registry = await site.backend.cluster_client.registry(key.namespace)
-    found = {version_of(e) for e in await registry.get(key.service, group=key.group)} - {""}
+    found = {
+        version_of(instance) for instance in await registry.get(key.service, group=key.group)
+    } - {""}
     return html(call.renderer.piece("form_choices", "rollout-to", sorted(found)[:_VERSIONS_MAX]))
 
 

@@ -51,7 +51,7 @@ class DeploymentComparison:
             if self.through_ms <= self.deployment.started_ms:
                 self._add_before(interval)
             elif self.deployment.verdict == model.JUDGING:
-                alike = [e for e in callers if e.start_ms == interval.start_ms]
+                alike = [caller for caller in callers if caller.start_ms == interval.start_ms]
                 self._add_after(interval, max(instances, 1), alike)
             elif self.deployment.may_change:
                 self._add_later(interval._replace(old=Calls(), whole=None))

@@ -123,8 +123,14 @@ class DeploymentDriver:
             return
         key, known = stored.key, self._watches[item]
         newest = await RolloutLedger(self._cluster).read(item_of(key))
-        open_ = {(e.version, e.started_ms): e for e in stored.deployments if e.is_open}
-        self._watches[item] = {k: known.get(k) or self._watch(key, e) for k, e in open_.items()}
+        open_ = {
+            (deployment.version, deployment.started_ms): deployment
+            for deployment in stored.deployments
+            if deployment.is_open
+        }
+        self._watches[item] = {
+            k: known.get(k) or self._watch(key, deployment) for k, deployment in open_.items()
+        }
         for id_, watch in self._watches[item].items():
             deployment, was = watch.comparison.deployment, open_[id_]
             if deployment.is_open:

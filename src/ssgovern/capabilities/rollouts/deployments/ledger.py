@@ -24,7 +24,7 @@ class DeploymentLedger(RecordItems):
         earlier = stored.deployments if stored else []
         # Telemetry reports a start for minutes, and other versions may follow meanwhile.
         rivals = earlier if deployment.is_reported else earlier[-1:]
-        if deployment.verdict == JUDGING and any(_repeats(deployment, e) for e in rivals):
+        if deployment.verdict == JUDGING and any(_repeats(deployment, rival) for rival in rivals):
             return
         by_start = {(entry.started_ms, entry.version): entry for entry in (*earlier, deployment)}
         kept = [by_start[start] for start in sorted(by_start)][-limits.DEPLOYMENTS_KEPT_MAX :]

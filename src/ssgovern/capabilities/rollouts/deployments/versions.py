@@ -90,7 +90,10 @@ class RunningVersions:
 
 
 def _started(known: _Known, now_ms: int) -> Iterator[Deployment]:
-    old, running = known.running, Counter(e for e in known.decoded.values() if e is not None)
+    old, running = (
+        known.running,
+        Counter(decoded for decoded in known.decoded.values() if decoded is not None),
+    )
     recent = {name: ms for name, ms in known.seen_ms.items() if now_ms - ms < _RESTART_MS}
     known.seen_ms = recent | dict.fromkeys(old, now_ms)
     known.running, known.changed_ms = running or old, now_ms

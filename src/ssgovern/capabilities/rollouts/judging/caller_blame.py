@@ -90,7 +90,10 @@ def lacks_callers(rollout: Rollout) -> Wait | None:
         return Wait(WaitKind.CALLER_COUNTS)
     is_patient = through_ms < rollout.shifted_ms + 1000 * rollout.shortest_s + _PATIENCE_MS
     # One good interval must not clear a caller that has already recovered without the version.
-    doubts = (e.blame or (e.is_in_doubt and _stake(watch, e)) for e in watch.callers.values())
+    doubts = (
+        caller.blame or (caller.is_in_doubt and _stake(watch, caller))
+        for caller in watch.callers.values()
+    )
     if is_patient and any(doubts):
         return Wait(WaitKind.CALLER_DOUBT)
     return None
@@ -101,7 +104,9 @@ def weigh_recovery(rollout: Rollout, watch: CallerWatch, seen: RoundObservation)
     most = max(watch.callers[name].withdrawals for name in watch.suspects)
     if most >= _OWN_WITHDRAWALS_MAX or watch.withdrawals >= _WITHDRAWALS_MAX:
         return Wait(WaitKind.CALLER_AGAIN)
-    withdrawn_ms = next((e.time_ms for e in rollout.events[::-1] if e.caller), rollout.since_ms)
+    withdrawn_ms = next(
+        (event.time_ms for event in rollout.events[::-1] if event.caller), rollout.since_ms
+    )
     for start_ms, calls in seen.callers:
         watch.through_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
         for name, stake in [*watch.suspects.items()]:

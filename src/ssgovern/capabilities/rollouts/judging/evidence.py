@@ -235,7 +235,7 @@ def weigh_recovery(rollout: Rollout, whole: Baseline, seen: RoundObservation) ->
     """Watch whether the harm to both versions ends without the new one, and how soon."""
     if whole.withdrawals >= _WITHDRAWALS_MAX:
         return Wait(WaitKind.HARMED_AGAIN)
-    withdrawn_ms = next(e.time_ms for e in reversed(rollout.events) if e.is_shared)
+    withdrawn_ms = next(event.time_ms for event in reversed(rollout.events) if event.is_shared)
     for interval in _complete(seen, whole.through_ms):
         if baseline.add_withdrawn(whole, interval):
             is_prompt = aligned(withdrawn_ms) <= whole.well_from_ms <= withdrawn_ms + PROMPT_MS
@@ -299,5 +299,7 @@ def accept_harm(rollout: Rollout) -> None:
     if rollout.baseline and rollout.awaits_recovery:
         rollout.baseline = baseline.renewed(rollout.baseline)
     elif watch := rollout.caller_watch:
-        watch.callers = {name: e for name, e in watch.callers.items() if name not in watch.suspects}
+        watch.callers = {
+            name: caller for name, caller in watch.callers.items() if name not in watch.suspects
+        }
         watch.suspects = {}

@@ -111,7 +111,9 @@ def traded(signal: Signal, new: CallSum, old: CallSum) -> float:
     """Return the share of its calls for which the old version has a worse outcome instead."""
     if not (signal.better_than and new.calls and old.calls):
         return 0.0
-    new_share, old_share = (sum(map(e.bad, signal.better_than)) / e.calls for e in (new, old))
+    new_share, old_share = (
+        sum(map(total.bad, signal.better_than)) / total.calls for total in (new, old)
+    )
     return max(0.0, old_share - new_share)
 
 

@@ -58,7 +58,10 @@ class ResourceSignal(NamedTuple):
 def first_finding(processes: VersionProcesses, ignored: Collection[str]) -> tuple[str, str] | None:
     """Return a signal that a new process shows, and its figures. It needs old ones to compare."""
     for signal in RESOURCE_SIGNALS:
-        olds = [sorted(v for _, v in e.series.get(signal.name, ())) for e in processes.old]
+        olds = [
+            sorted(v for _, v in own_figures.series.get(signal.name, ()))
+            for own_figures in processes.old
+        ]
         if signal.name in ignored or not any(olds):
             continue
         # The upper quartile leaves out both a spike and the time without traffic.

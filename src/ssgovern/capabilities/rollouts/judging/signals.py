@@ -274,7 +274,9 @@ SIGNALS = (
 """The first that strikes is named. `silent` has no events to compare; see `judge`."""
 OUTCOMES = tuple(signal for signal in SIGNALS if signal.is_outcome)
 COUNTED = {
-    e.name: e.counted for e in sorted(SIGNALS, key=lambda e: e.name == "ejected") if e.counted
+    signal.name: signal.counted
+    for signal in sorted(SIGNALS, key=lambda signal: signal.name == "ejected")
+    if signal.counted
 }
 """The signals that collectors count besides the calls, in the order in which they are shown."""
 FINDINGS: dict[str, Text] = {

@@ -250,7 +250,8 @@ class Tally(Record):
         routes = self.routes
         if not is_same_try:
             routes = {
-                k: RouteSum(name=e.name, old=e.old, lately=e.lately) for k, e in routes.items()
+                k: RouteSum(name=route.name, old=route.old, lately=route.lately)
+                for k, route in routes.items()
             }
         return Tally(
             through_ms=from_ms,

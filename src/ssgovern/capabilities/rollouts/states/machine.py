@@ -239,7 +239,9 @@ def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> Non
     rollout.phase = rollout.running._replace(is_on_hold=False)
     if to_the_end:
         rollout.plan = rollout.plan.model_copy(update={"watch_s": 0})
-        rollout.accepted_episode = max((e.episode for e in rollout.evidence.critical), default=0)
+        rollout.accepted_episode = max(
+            (alarm.episode for alarm in rollout.evidence.critical), default=0
+        )
     if rollout.percent == ALL:
         decide(rollout, Transition.PROMOTE, now_ms, "promoted", by=by)
         return

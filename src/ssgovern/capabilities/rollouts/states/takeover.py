@@ -45,7 +45,9 @@ class TeamRoute(NamedTuple):
 def team_route(stored: Iterable[StoredDocument], now_ms: int) -> TeamRoute | None:
     """Find the rule to take over. One that does more than choose versions is left alone."""
     own = {document.name.title: document for document in stored if not document.is_of_rollout}
-    rules = RuleSet.of(filter(None, (e.document for e in own.values())), now_ms / 1000).routes
+    rules = RuleSet.of(
+        filter(None, (document.document for document in own.values())), now_ms / 1000
+    ).routes
     rule = next(
         (
             route_rule

@@ -222,7 +222,10 @@ def route_text(rollout: Rollout, *, has_losers: bool = True) -> str:
     ]
     for rule in rules:
         fields = (rule | place).items()
-        lines += [f"{' ' if n else '-'} {name}: {_quoted(e)}" for n, (name, e) in enumerate(fields)]
+        lines += [
+            f"{' ' if n else '-'} {name}: {_quoted(value)}"
+            for n, (name, value) in enumerate(fields)
+        ]
     return "\n".join(lines) + "\n"
 
 
@@ -233,7 +236,11 @@ def has_hold(route: ConfigVersion) -> bool:
 
 def _rules(rollout: Rollout, *, has_losers: bool) -> list[dict[str, object]]:
     def but(*versions: str) -> list[str]:
-        return [f"!{_pattern(e)}" for e in dict.fromkeys((*versions, *rollout.marks.kept_out)) if e]
+        return [
+            f"!{_pattern(version)}"
+            for version in dict.fromkeys((*versions, *rollout.marks.kept_out))
+            if version
+        ]
 
     to, olds = "" if rollout.state == "proposed" else rollout.plan.to, rollout.fleet.old_versions
     if (hold := rollout.hold) and not hold.yielded_ms and all(hold.holds):
@@ -338,7 +345,11 @@ def plan_trial(
         is_untouched = newest.version == new and rollout.state not in ROLLED_BACK
         return None if is_untouched or newest.audience is None else Restore(old)
     members = [instance for instance in instances if instance.id in rollout.marks.cohort]
-    shared = {e.host for e in item_readers(instances) if e.id not in rollout.marks.cohort}
+    shared = {
+        instance.host
+        for instance in item_readers(instances)
+        if instance.id not in rollout.marks.cohort
+    }
     names = {member.address for member in members} | ({member.host for member in members} - shared)
     # A member that restarts must find the same version again.
     is_kept = newest.audience is not None and newest.author == author_of(rollout)

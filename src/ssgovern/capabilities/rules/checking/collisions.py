@@ -57,7 +57,11 @@ def first_collision(
     ]
     # A gateway may have thousands of entries, and most documents' paths begin differently.
     stem = common_start([paths.start for _, paths in own])
-    served = [e for e in served if e[1].start.startswith(stem) or stem.startswith(e[1].start)]
+    served = [
+        route
+        for route in served
+        if route[1].start.startswith(stem) or stem.startswith(route[1].start)
+    ]
     earlier = [rule for version in stored for rule in _entries(version)]
     # A document's entries share its hosts, so most hosts rank the documents in the same way.
     sides = {rule.hosts: rule for rule in (entries[0], others[0], *earlier)}
@@ -78,7 +82,11 @@ def first_collision(
             continue
         for other, theirs in served:
             for entry in (rule for rule, ours in own if _may_share(ours, theirs)):
-                kept = (e for e in earlier if is_before(e, other, rank) and _includes(e, entry))
+                kept = (
+                    rule
+                    for rule in earlier
+                    if is_before(rule, other, rank) and _includes(rule, entry)
+                )
                 if is_before(entry, other, rank) and not any(kept):
                     return EntryCollision(entry, host, theirs.pattern)
     return None

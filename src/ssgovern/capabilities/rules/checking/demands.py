@@ -82,7 +82,11 @@ def demands_of(
 
 
 def _alarms(document: RuleDocument) -> Iterator[tuple[SwitchRule, str]]:
-    return ((e, e.auto.alarm) for e in document.rules if isinstance(e, SwitchRule) and e.auto)
+    return (
+        (rule, rule.auto.alarm)
+        for rule in document.rules
+        if isinstance(rule, SwitchRule) and rule.auto
+    )
 
 
 def _takes_all_odd_paths(rule: Rule) -> bool:
@@ -115,7 +119,9 @@ def _conflict(document: RuleDocument, rival: RuleDocument, stored: Sequence[Rule
     taken = {mark for _, mark in _identities(rival)}
     # A name that an entry still lists would open that entry to the new consumer's key.
     listed = (
-        e.auth.keys.consumers for e in rival.rules if isinstance(e, EntryRule) and e.auth.keys
+        rule.auth.keys.consumers
+        for rule in rival.rules
+        if isinstance(rule, EntryRule) and rule.auth.keys
     )
     taken.update(*listed)
     taken -= {mark for rule_document in stored for _, mark in _identities(rule_document)}

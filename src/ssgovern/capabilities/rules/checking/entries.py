@@ -138,7 +138,12 @@ def _most_routes(match: Match) -> tuple[int, int]:
     parts += [(2 * len(raw_values.query_names(name)), 1) for name, _ in match.query]
     parts += [(3, 1)] * len(match.cookies)
     if alternatives := [_most_routes(alternative) for alternative in match.any]:
-        parts.append((sum(e for e, _ in alternatives), prod(e for _, e in alternatives)))
+        parts.append(
+            (
+                sum(condition for condition, _ in alternatives),
+                prod(described for _, described in alternatives),
+            )
+        )
     if match.not_ is not None:
         parts.append(_most_routes(match.not_)[::-1])
-    return prod(e for e, _ in parts), sum(e for _, e in parts)
+    return prod(first_part for first_part, _ in parts), sum(second_part for _, second_part in parts)

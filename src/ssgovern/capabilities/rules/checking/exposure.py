@@ -58,7 +58,7 @@ def open_entries(entries: Sequence[EntryRule]) -> Iterator[Hazard]:
                 inner = meaning.forwarded_path(branch, example)
                 guarded.setdefault(branch.target, []).append((guard, example, inner))
     unguarded = (entry for entry in entries if not meaning.is_barrier(entry))
-    for opened, branch in ((e, b) for e in unguarded for b in e.branches if b.target):
+    for opened, branch in ((entry, b) for entry in unguarded for b in entry.branches if b.target):
         problems: dict[tuple[Match, str], str] = {}
         for guard, example, inner in guarded.get(branch.target, ()):
             if (steps := steps + _STEPS_PER_SOURCE) > _STEPS_MAX:
@@ -107,7 +107,11 @@ def _roots(guard: EntryRule) -> list[str]:
 
 def _reached_through(opened: EntryRule, guard: EntryRule, path: str) -> str:
     """Return the service at which an open entry delivers a path as the guard would, if any."""
-    guarded = {(e.target, meaning.forwarded_path(e, path)) for e in guard.branches if e.target}
+    guarded = {
+        (entry.target, meaning.forwarded_path(entry, path))
+        for entry in guard.branches
+        if entry.target
+    }
     for branch in (entry for entry in opened.branches if entry.target):
         # A guard that only answers keeps its paths from whichever service comes next.
         if not guarded or (branch.target, meaning.forwarded_path(branch, path)) in guarded:

@@ -83,7 +83,9 @@ def of_target(
 def compared_with(document: model.RuleDocument) -> list[tuple[str, str]]:
     """Return the service and the kind of the other documents that a review needs beside one."""
     if document.kind == "entry":
-        sticky = [e for e in document.rules if isinstance(e, model.EntryRule) and e.sticky]
+        sticky = [
+            rule for rule in document.rules if isinstance(rule, model.EntryRule) and rule.sticky
+        ]
         return [(entry.forward, "route") for entry in sticky if entry.forward]
     if document.kind == "alarm":
         return [(document.service, "alarm"), (model.EVERY_SERVICE, "alarm")]

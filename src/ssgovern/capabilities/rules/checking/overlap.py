@@ -60,7 +60,7 @@ def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule
             rivals = earlier.setdefault((type(rule), level, hosts), [])
             # A gateway may have thousands of entries, nearly all of whose paths begin differently.
             stem = _stem(rule.match)
-            near = (e for its, e in rivals if stem.startswith(its) or its.startswith(stem))
+            near = (rival for its, rival in rivals if stem.startswith(its) or its.startswith(stem))
             before = next((other for other in near if covers(other.match, rule.match)), None)
             if before is not None:
                 yield rule, before

@@ -119,14 +119,17 @@ def unknown_service(service: str, near: Sequence[str]) -> str:
 def near_services(service: str, group: str, services: Sequence[ServiceKey]) -> list[str]:
     """Return the services that a name without instances may have meant."""
     # A typing error hardly changes the length. A block named `orders-db` is no misspelt `orders`.
-    names = (e.service for e in services if e.group == group and e.service != service)
+    names = (key.service for key in services if key.group == group and key.service != service)
     own = {name.lower(): name for name in names if abs(len(name) - len(service)) <= 2}
     # The exact comparison is too slow for thousands of names on a node's event loop.
     pairs = {*pairwise(service.lower())}
     likely = sorted(own, key=lambda name: -len(pairs.intersection(pairwise(name))))[:_COMPARED_MAX]
     close = get_close_matches(service.lower(), likely, cutoff=_NEAR_RATIO)
     groups = (key.group for key in services if key.service == service and key.group != group)
-    return [*(own[name] for name in close), *(f"{service} in the group {e}" for e in groups)][:3]
+    return [
+        *(own[name] for name in close),
+        *(f"{service} in the group {group}" for group in groups),
+    ][:3]
 
 
 def _reads_ip_at_caller(rule: model.Rule) -> bool:
@@ -150,7 +153,9 @@ def _reads_ip_at_caller(rule: model.Rule) -> bool:
 def forwarded_to(document: model.RuleDocument) -> list[str]:
     """Return the services to which a document's entries forward requests."""
     entries = (rule for rule in document.rules if isinstance(rule, model.EntryRule))
-    return [*dict.fromkeys(e.forward for entry in entries for e in entry.branches if e.forward)]
+    return [
+        *dict.fromkeys(rule.forward for entry in entries for rule in entry.branches if rule.forward)
+    ]
 
 
 def selects_instances(document: model.RuleDocument, now_s: float) -> bool:

@@ -104,7 +104,11 @@ def _block(fields: dict[str, Any], *, is_document: bool = False) -> Iterator[str
 
 
 def _is_mappings(value: Any) -> bool:
-    return isinstance(value, list) and bool(value) and all(isinstance(e, dict) for e in value)
+    return (
+        isinstance(value, list)
+        and bool(value)
+        and all(isinstance(element, dict) for element in value)
+    )
 
 
 def _entry(value: Any, *, is_block: bool) -> Iterator[str]:

@@ -168,7 +168,10 @@ async def _review(
 ) -> tuple[ChangeWarning, ...]:
     """Review all files and deletions. Those that are published already go by their numbers."""
     texts = {name: document.checked for name, document in local.items()}
-    made = {e.name: (e.version and e.version.version) or texts.get(e.name) for e in changes}
+    made = {
+        change.name: (change.version and change.version.version) or texts.get(change.name)
+        for change in changes
+    }
     return await store.review(texts | made)
 
 

@@ -62,8 +62,13 @@ async def list_all(target: Target, gateway: str) -> int:
         found = await list_consumers(RuleStore(registry, target.group_name), gateway)
     now_s = time.time()
     rows = [
-        (e.name, "on" if e.in_force(now_s) else "ended" if e.on else "off", e.keys, e.note)
-        for e in found
+        (
+            rule.name,
+            "on" if rule.in_force(now_s) else "ended" if rule.on else "off",
+            rule.keys,
+            rule.note,
+        )
+        for rule in found
     ]
     if target.json:
         listed = [

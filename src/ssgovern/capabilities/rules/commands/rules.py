@@ -144,7 +144,10 @@ def check(
             }
             for name, local in found.items()
         ]
-        for_java = [{"rule": e.rule.id, "library": e.library, "reason": e.reason} for e in unshown]
+        for_java = [
+            {"rule": omission.rule.id, "library": omission.library, "reason": omission.reason}
+            for omission in unshown
+        ]
         for_proxies = [
             {"rule": rule.id, "proxy": name, "feature": gap.name, "instead": gap.effect}
             for rule, name, gap in gaps
@@ -427,7 +430,10 @@ async def explain_call(
             if warning := await _why_unknown(registry, store.group, service):
                 click.echo(f"warning: {visible(warning)}", err=True)
     if target.json:
-        steps, documents = [e._asdict() for e in found.steps], [e.document() for e in statuses]
+        steps, documents = (
+            [step._asdict() for step in found.steps],
+            [status.document() for status in statuses],
+        )
         print_json({"steps": steps, "result": found.result, "statuses": documents})
         return EXIT_OK
     rows = [
@@ -475,7 +481,9 @@ async def _from_outside(
         survey = RuleSurvey(RuleStore(registry, target.group_name), now_s)
         statuses: dict[str, RuleStatus] = {}
         for name in filter(None, (gateway, service)):
-            statuses |= {e.rule: e for e in await survey.of_explained(name, found, local)}
+            statuses |= {
+                status.rule: status for status in await survey.of_explained(name, found, local)
+            }
         return found, [*statuses.values()]
 
 

@@ -79,15 +79,17 @@ def print_after_change(statuses: Iterable[RuleStatus], *, is_waited_for: bool) -
     statuses = list(statuses)
     _print_examples((status for status in statuses if status.is_faulty), is_warning=True)
     rest = (status for status in statuses if not status.is_faulty)
-    _print_examples(e for e in rest if is_waited_for or (e.shortfalls and not e.is_idle))
+    _print_examples(
+        status for status in rest if is_waited_for or (status.shortfalls and not status.is_idle)
+    )
 
 
 def _print_examples(statuses: Iterable[RuleStatus], *, is_warning: bool = False) -> None:
     alike: dict[tuple[str, frozenset[str]], list[RuleStatus]] = {}
     for status in statuses:
-        alike.setdefault((status.words, frozenset(e.cause for e in status.shortfalls)), []).append(
-            status
-        )
+        alike.setdefault(
+            (status.words, frozenset(shortfall.cause for shortfall in status.shortfalls)), []
+        ).append(status)
     for (words, _), some in alike.items():
         is_few = len({status.rule.partition("#")[0] for status in some}) <= _ALIKE_MAX
         print_statuses(some if is_few else some[:_EXAMPLES], is_warning=is_warning)

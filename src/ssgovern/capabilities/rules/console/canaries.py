@@ -49,7 +49,9 @@ def sides_of(rule: RouteRule | None, running: Mapping[str, int]) -> list[CanaryS
     `running` counts the available instances of each version. If there is no rule yet, each
     version's weight is its share of those instances. The weights add up to 100 or more.
     """
-    portions = [] if rule is None else [(e.to, e.weight) for e in rule.split] or [(rule.to, 1)]
+    portions = (
+        [] if rule is None else [(side.to, side.weight) for side in rule.split] or [(rule.to, 1)]
+    )
     named = [version_of(to) for to, _ in portions]
     sides = [
         CanarySide(

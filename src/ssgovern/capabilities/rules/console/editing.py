@@ -129,7 +129,9 @@ async def editor(site: Site, call: ConsoleCall) -> Response:
             "groups": await form_view.shown_groups(
                 call.renderer, queries, name, rule, given, shares_hosts=count > 1
             ),
-            "not_shown": [e for e in forms.not_shown(FORMS[name.kind], rule) if e != "on"],
+            "not_shown": [
+                field for field in forms.not_shown(FORMS[name.kind], rule) if field != "on"
+            ],
             "is_filled": bool(rule or given),
             "is_admin": is_granted(call, "admin"),
             "may_make_key": queries.may_edit(DocumentName(name.service, "consumer")),

@@ -209,8 +209,10 @@ _LAYOUTS: Mapping[str, tuple[RuleField, ...]] = {
 def _form_of(kind: str) -> tuple[RuleField, ...]:
     """Complete a layout. A declared field with a single value is shown even if it has no place."""
     form = [
-        e._replace(choices=field_at(kind, e.path).reader.words) if e.type == "choice" else e
-        for e in _LAYOUTS[kind]
+        rule_field._replace(choices=field_at(kind, rule_field.path).reader.words)
+        if rule_field.type == "choice"
+        else rule_field
+        for rule_field in _LAYOUTS[kind]
     ]
     for name, field in declared_fields().items():
         its_kind, *path = name.split(".")

@@ -57,7 +57,9 @@ def shown(field: RuleField, rule: Plain) -> str:
         case "json":
             return json.dumps(value, ensure_ascii=False, sort_keys=True)
         case "pairs":
-            return ", ".join(f"{n}={text(e)}" for n in sorted(value) for e in as_list(value[n]))
+            return ", ".join(
+                f"{n}={text(element)}" for n in sorted(value) for element in as_list(value[n])
+            )
         case "weights" if isinstance(value, list):
             return ", ".join(f"{text(side['to'])}={text(side['weight'])}" for side in value)
         case _:
@@ -88,7 +90,7 @@ def not_shown(fields: tuple[RuleField, ...], rule: Plain) -> list[str]:
     def walk(value: Any, path: DataPath) -> Iterator[str]:
         below = [other[len(path) :] for other in paths if other[: len(path)] == path]
         if not below:
-            yield ".".join(str(e + 1) if isinstance(e, int) else e for e in path)
+            yield ".".join(str(step + 1) if isinstance(step, int) else step for step in path)
         elif all(below):
             parts = enumerate(as_list(value)) if below[0][0] == 0 else value.items()
             for step, child in parts:
@@ -150,7 +152,11 @@ def field_at(fields: tuple[RuleField, ...], error: InvalidArgumentError) -> Rule
 
     An error about several fields belongs to the first one that it names.
     """
-    steps = [e for e in str(error.fields.get("path", "")).split(".") if e and not e.isdecimal()]
+    steps = [
+        part
+        for part in str(error.fields.get("path", "")).split(".")
+        if part and not part.isdecimal()
+    ]
     steps = steps[steps[:1] == ["rules"] :]
     for field in fields:
         own = _names_in(field)
@@ -288,7 +294,9 @@ def _split_texts(rule: Plain) -> dict[str, str] | None:
     sides = as_list(rule.get("split", [{"to": rule["to"], "weight": 100}] if "to" in rule else []))
     names = [side["to"].get("version") if len(side["to"]) == 1 else None for side in sides]
     weights = [whole(0)(side["weight"]) for side in sides]
-    if len(sides) > 2 or not all(isinstance(e, str) and e and e.isprintable() for e in names):
+    if len(sides) > 2 or not all(
+        isinstance(name, str) and name and name.isprintable() for name in names
+    ):
         return None
     if len(sides) < 2:
         return {"version": "".join(map(str, names))}
@@ -299,7 +307,9 @@ def _split_texts(rule: Plain) -> dict[str, str] | None:
 
 
 def _with_split(rule: Plain, texts: Mapping[str, str], versions: Collection[str]) -> Plain:
-    version, percent, rest = (texts.get(e, "").strip() for e in ("version", "percent", "rest"))
+    version, percent, rest = (
+        texts.get(field, "").strip() for field in ("version", "percent", "rest")
+    )
     kept = {name: value for name, value in rule.items() if name not in ("to", "split")}
     if not version:
         raise InvalidArgumentError(InputProblem.REQUIRED(), field="version")

@@ -178,7 +178,7 @@ async def _table(
     lines = [] if isinstance(found, SsGovernError) else _rule_rows(site, found)
     most, service = limits.CONSOLE_ROWS_MAX, queries.key.service
     # On the list of all documents, a button such as "New limit" would hide that it is for `*`.
-    names = [DocumentName(_GATEWAY if e == "entry" else service, e) for e in _OF_SERVICE]
+    names = [DocumentName(_GATEWAY if kind == "entry" else service, kind) for kind in _OF_SERVICE]
     if service == EVERY_SERVICE:
         names = [*(names[:-1] if call.names else ()), DocumentName(service, "lane", "new")]
     forms = {
@@ -225,7 +225,11 @@ async def explanation(site: Site, call: ConsoleCall) -> Response:
     store = await queries.store()
     found = await store.explain(key.service, request, site.backend.runtime.wall_ms() / 1000.0)
     statuses = await queries.survey(store, as_user=True).of_explained(key.service, found)
-    return html(call.renderer.piece("rules_explanation", found, {e.rule: e for e in statuses}))
+    return html(
+        call.renderer.piece(
+            "rules_explanation", found, {status.rule: status for status in statuses}
+        )
+    )
 
 
 def _pairs(text: str) -> dict[str, str]:

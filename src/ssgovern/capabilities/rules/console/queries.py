@@ -166,7 +166,11 @@ class RuleQueries:
         async def ask() -> Counter[str]:
             registry = await self._site.backend.cluster_client.registry(self.key.namespace)
             found = await registry.get(self.key.service, group=self.key.group)
-            return Counter(version_of(e) for e in found if e.available and "lane" not in e.metadata)
+            return Counter(
+                version_of(instance)
+                for instance in found
+                if instance.available and "lane" not in instance.metadata
+            )
 
         cache_key = ("rules-versions", self.key)
         return await self._call.queries.fetch(cache_key, ask, fresh_s=_VERSIONS_FRESH_S)
@@ -176,7 +180,7 @@ class RuleQueries:
         summary, now_ms = self._site.summary, self._site.backend.runtime.wall_ms()
         await summary.collect(now_ms, limits.CONSOLE_RENDER_WAIT_MS / 1000.0)
         keys = (counts.key for counts in summary.of_namespace(self.key.namespace))
-        seen = (e.service for e in keys if e.group == self.key.group and self.may_read(e))
+        seen = (key.service for key in keys if key.group == self.key.group and self.may_read(key))
         return [*islice(seen, _SERVICES_MAX)]
 
     async def followers(self) -> list[RuleFollower] | SsGovernError:

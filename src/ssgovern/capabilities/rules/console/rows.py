@@ -147,4 +147,4 @@ def follower_rows(
         )
         for follower in sorted(followers, key=lambda follower: follower.client.client_name)
     ]
-    return sorted(rows, key=lambda e: (not (e.follower.problem or e.unknown), not e.behind))
+    return sorted(rows, key=lambda row: (not (row.follower.problem or row.unknown), not row.behind))

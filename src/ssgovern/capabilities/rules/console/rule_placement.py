@@ -26,7 +26,9 @@ def index_for(document: Plain, rule: Plain) -> int:
         *present, new = parse_document({**document, "rules": [*rules, rule]}).rules
     except RuleSyntaxError:
         return len(rules)  # The check of the whole document reports the error.
-    is_wider = (covers(e.match, new.match) and not covers(new.match, e.match) for e in present)
+    is_wider = (
+        covers(rule.match, new.match) and not covers(new.match, rule.match) for rule in present
+    )
     return next((index for index, wider in enumerate(is_wider) if wider), len(rules))
 
 

@@ -103,8 +103,8 @@ async def followers_of(store: RuleStore, service: str) -> list[RuleFollower]:
             for subscriber in following
         ),
         *(
-            RuleFollower(e, {}, _why_no_rules(e))
-            for e in await _ungoverned(store, service, following, of_ports=True)
+            RuleFollower(ungoverned_subscriber, {}, _why_no_rules(ungoverned_subscriber))
+            for ungoverned_subscriber in await _ungoverned(store, service, following, of_ports=True)
         ),
     ]
 
@@ -128,7 +128,11 @@ async def _ungoverned(
     if not of_ports:
         return [subscriber for subscriber in others if not subscriber.port]
     is_all_listed = {*found.unconfirmed_ports} <= {subscriber.port for subscriber in others}
-    return [e for e in others if not (is_all_listed and e.client_name == NODE_CLIENT_NAME)]
+    return [
+        subscriber
+        for subscriber in others
+        if not (is_all_listed and subscriber.client_name == NODE_CLIENT_NAME)
+    ]
 
 
 def _why_no_rules(client: Subscriber) -> str:

@@ -18,14 +18,21 @@ def unselected(rule: Rule, evidence: ServiceEvidence) -> Iterator[ProcessStatus]
     """Judge each side of a route, or the members of a lane."""
     if dubbo.is_only_http(rule.match) or not (sides := dubbo.selections(rule)):
         return
-    instances = [*evidence.instances, *(e for some, _ in evidence.dubbo_groups for e in some)]
+    instances = [
+        *evidence.instances,
+        *(instance for some, _ in evidence.dubbo_groups for instance in some),
+    ]
     if not (providers := providers_among(instances)):
         return
 
     def name(provider: Provider) -> str:
         return f"{evidence.service} at {provider.instance.address}"
 
-    web = [labels_of(e) for e in instances if e.available and not is_of_dubbo(e.metadata)]
+    web = [
+        labels_of(instance)
+        for instance in instances
+        if instance.available and not is_of_dubbo(instance.metadata)
+    ]
     chosen = set()
     for labels in sides:
         found, text = select(labels, providers), labels_text(labels)

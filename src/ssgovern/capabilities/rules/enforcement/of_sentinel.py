@@ -121,7 +121,9 @@ def of_instances(
         addresses = [member.address for member in members]
         hosts = sorted({member.host for member in members})[:NAMED_MAX]
         if len(set(statuses)) == 1 or len(members) == 1:
-            yield from (statuses[0]._replace(process=f"{service} at {e}") for e in addresses)
+            yield from (
+                statuses[0]._replace(process=f"{service} at {address}") for address in addresses
+            )
             continue
         for status in set(statuses) if members else ():
             count = min(statuses.count(status), len(members))

@@ -95,7 +95,11 @@ def unguarded(
 ) -> list[Instance]:
     """Return the instances that belong to none of the starters which apply a limit."""
     places = {roles.place_in(starter.features, service) for starter in starters}
-    left = [e for e in instances if (roles.checksum(e.host), e.port) not in places]
+    left = [
+        instance
+        for instance in instances
+        if (roles.checksum(instance.host), instance.port) not in places
+    ]
     # Dubbo registers its own port, which the starter does not know, so those are counted.
     hosts = {place.host for place in places if place}
     of_dubbo = [instance for instance in left if is_of_dubbo(instance.metadata)]

@@ -132,7 +132,11 @@ class RuleSurvey:
         """Return the statuses of a service's rules that decide an explained call."""
         rules = {step.rule for step in explanation.steps}
         titles = {rule.partition("#")[0] for rule in rules}
-        local = [e for e in instead if e.title in titles and e.service in (service, EVERY_SERVICE)]
+        local = [
+            document
+            for document in instead
+            if document.title in titles and document.service in (service, EVERY_SERVICE)
+        ]
         titles -= {document.title for document in local}
         listed = await self._store.listed(service, EVERY_SERVICE)
         stored = await self._store.read(
@@ -250,10 +254,14 @@ class RuleSurvey:
         names = [DocumentName.of(document) for document in documents]
         for name in names:
             group = DEFAULT_GROUP if name.service == EVERY_SERVICE else key.group
-            reports[name.title] = {e.session_id: e for e in await self._following(name.item, group)}
+            reports[name.title] = {
+                subscriber.session_id: subscriber
+                for subscriber in await self._following(name.item, group)
+            }
         # A client follows all documents of a service, so the followers of any one of them do.
         own = next(
-            (e for e in names if e.service == key.service), DocumentName(key.service, "route")
+            (document_name for document_name in names if document_name.service == key.service),
+            DocumentName(key.service, "route"),
         )
         evidence = ServiceEvidence(
             service=key.service,
@@ -373,10 +381,14 @@ class RuleSurvey:
             return {}
         if not evidence.instances:
             return dict.fromkeys(titles, ProcessStatus("", "absent-from-group"))
-        keys = [e.key for e in await self._registry.services(service) if e.service == service]
+        keys = [
+            summary.key
+            for summary in await self._registry.services(service)
+            if summary.service == service
+        ]
         if await has_namesake(self._registry, keys):
             others = [key for key in keys if key.group != group]
-            where = ", ".join(e.group for e in others if self._may_read(e)) or "another group"
+            where = ", ".join(key.group for key in others if self._may_read(key)) or "another group"
             return dict.fromkeys(titles, ProcessStatus("", "several-groups", where))
         return {
             name.title: ProcessStatus("", "dormant")

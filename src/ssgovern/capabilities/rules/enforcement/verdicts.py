@@ -71,7 +71,11 @@ def process_statuses(
     if address := _address_as_caller(rule):
         return [ProcessStatus("", "caller-is-address", address)]
     if document.kind in GATEWAY_KINDS:
-        gateways = (e for e in evidence.followers if _is_gateway(e) and _serves(e, evidence))
+        gateways = (
+            follower
+            for follower in evidence.followers
+            if _is_gateway(follower) and _serves(follower, evidence)
+        )
         found = [_of_follower(gateway, alone, evidence) for gateway in gateways]
         return found or [ProcessStatus("", "no-gateway")]
     if not (isinstance(rule, LimitRule) and rule.at == "callee"):
@@ -92,7 +96,11 @@ def process_statuses(
             return [ProcessStatus("", "absent-from-group")]
         return found or [ProcessStatus("", "no-gateway" if only_gateways else "no-callers")]
     found = list(_of_instances(alone, evidence))
-    if found and not any(e.cause for e in found) and _has_no_matching_caller(rule, evidence):
+    if (
+        found
+        and not any(process.cause for process in found)
+        and _has_no_matching_caller(rule, evidence)
+    ):
         found.append(ProcessStatus("", "no-matching-caller", ", ".join(rule.match.caller)))
     if not found and document.service != EVERY_SERVICE:
         # The SDK applies the limits of an outside host or a guarded block in the caller.
@@ -136,14 +144,25 @@ def without_ejection(rule: BreakerRule, evidence: ServiceEvidence) -> list[Proce
     ]
     rules = evidence.in_force or evidence.rules
     names = unprotected(rule, evidence.service, rules, evidence.instances) if callers else []
-    return [ProcessStatus(name_of(e), "too-few-instances", named(names)) for e in callers if names]
+    return [
+        ProcessStatus(name_of(caller), "too-few-instances", named(names))
+        for caller in callers
+        if names
+    ]
 
 
 def sentinel_items(rules: Sequence[Rule], evidence: ServiceEvidence) -> set[str]:
     """Return the items whose readers `process_statuses` needs in `evidence.readers`."""
-    callers = {e.service for e in evidence.subscribers if e.port or _is_poller(e)}
+    callers = {
+        subscriber.service
+        for subscriber in evidence.subscribers
+        if subscriber.port or _is_poller(subscriber)
+    }
     callers |= {
-        e.service for _, there in evidence.dubbo_groups for e in there.subscribers if e.port
+        subscriber.service
+        for _, there in evidence.dubbo_groups
+        for subscriber in there.subscribers
+        if subscriber.port
     }
     own = [evidence.service] if _unguarded(evidence)[0] or not evidence.instances else []
     found: set[str] = set()
@@ -294,7 +313,14 @@ def _unguarded(evidence: ServiceEvidence) -> tuple[list[Instance], list[Instance
         for host, instance in before:
             port = instance.port if has_port else 0
             fitting = [roles.StatedPlace(host, port)] if needs_host else candidates
-            if found := next((e for e in fitting if e.port == port and places[e] > 0), None):
+            if found := next(
+                (
+                    stated_place
+                    for stated_place in fitting
+                    if stated_place.port == port and places[stated_place] > 0
+                ),
+                None,
+            ):
                 places[found] -= 1
                 counted += [] if has_port else [instance]
             else:
@@ -314,7 +340,11 @@ def _of_instances(alone: RuleDocument, evidence: ServiceEvidence) -> Iterator[Pr
         _of_follower(subscriber, alone, evidence) for subscriber in (*_guards(evidence), *starters)
     )
     applying = {starter.session_id for starter in starters}
-    others = [e for e in evidence.followers if _is_poller(e) and e.session_id not in applying]
+    others = [
+        follower
+        for follower in evidence.followers
+        if _is_poller(follower) and follower.session_id not in applying
+    ]
     is_spring = any(_serves(subscriber, evidence) for subscriber in others)
     is_basic = any(
         _serves(subscriber, evidence) and not of_starter.is_full(subscriber)
@@ -326,7 +356,11 @@ def _of_instances(alone: RuleDocument, evidence: ServiceEvidence) -> Iterator[Pr
         for name, subscribers in evidence.readers.items()
         if name.startswith(service)
     )
-    java = [e for e in left if is_java or _is_of_spring(e) or (is_hidden and e.lease_ms)]
+    java = [
+        member
+        for member in left
+        if is_java or _is_of_spring(member) or (is_hidden and member.lease_ms)
+    ]
     for status in of_sentinel.of_instances(java, alone.rules[0], evidence):
         yield of_starter.advise_upgrade(status) if is_basic else status
     cause = "unstated" if _may_guard(evidence) else "unguarded-instance"
@@ -510,7 +544,11 @@ def _of_ungoverned_callers(
             yield from _of_java_caller(client, rule, evidence, only_gateways=only_gateways)
         elif not only_gateways:
             yield ProcessStatus(name_of(client), "ungoverned-caller")
-    for port in () if only_gateways else {*evidence.ports} - {e.port for e in evidence.subscribers}:
+    for port in (
+        ()
+        if only_gateways
+        else {*evidence.ports} - {subscriber.port for subscriber in evidence.subscribers}
+    ):
         if reaches_dubbo and port in ("nacos", "zookeeper"):
             yield _of_dubbo("", port, rule, evidence)
         else:

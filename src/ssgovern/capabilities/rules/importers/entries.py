@@ -247,8 +247,10 @@ def _entries(route: ForeignRoute, conversion: Conversion) -> Iterator[Plain]:
         if route.query:
             query = "&".join(route.query)
             found = [
-                Rewriting(e.path, rewrite=f"{e.rewrite or e.path[len(e.strip) :] or '/'}?{query}")
-                for e in found
+                Rewriting(
+                    old.path, rewrite=f"{old.rewrite or old.path[len(old.strip) :] or '/'}?{query}"
+                )
+                for old in found
             ]
         for paths, last in _grouped(found):
             new = last.rewrite.partition("?")[0]

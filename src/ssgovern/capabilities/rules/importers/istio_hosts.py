@@ -33,7 +33,8 @@ class IstioResource(NamedTuple):
     def of(cls, value: Plain) -> IstioResource:
         """Read the head of an object; a malformed part counts as absent."""
         head, spec = (
-            e if isinstance(e := value.get(n), dict) else {} for n in ("metadata", "spec")
+            section if isinstance(section := value.get(n), dict) else {}
+            for n in ("metadata", "spec")
         )
         texts = (str(head.get(field) or "") for field in ("name", "namespace", "creationTimestamp"))
         return cls(str(value.get("kind")), next(texts), next(texts), next(texts), spec)
@@ -60,7 +61,9 @@ class MeshHosts:
                 if service and namespace:
                     self._namespaces.setdefault(service, set()).add(namespace)
         every = sorted({name for found in self._namespaces.values() for name in found})
-        if conversion.namespace and (others := [e for e in every if e != conversion.namespace]):
+        if conversion.namespace and (
+            others := [namespace for namespace in every if namespace != conversion.namespace]
+        ):
             conversion.remark(f"left out the namespaces {', '.join(others)}")
         elif len(every) > 1:
             conversion.remark(

@@ -54,7 +54,9 @@ class Rewriting(NamedTuple):
 def replacing(regexp: str, replacement: str) -> PathChange:
     """Return the change that Java's `replaceAll` makes."""
     expression = re.sub(r"\(\?<(?=\w)", "(?P<", regexp)
-    template = re.sub(r"\$\\*\{(\w+)\}|\$([0-9])", lambda e: rf"\g<{e[1] or e[2]}>", replacement)
+    template = re.sub(
+        r"\$\\*\{(\w+)\}|\$([0-9])", lambda match: rf"\g<{match[1] or match[2]}>", replacement
+    )
     if not _SIMPLE_EXPRESSION.fullmatch(expression) or len(re.findall("[*+]", expression)) > 4:
         raise NotCarriedError("entries rewrite by templates, and this expression is none")
     try:
@@ -98,7 +100,10 @@ class Rewriter:
 
     def misses_repeats(self, rewritings: list[Rewriting]) -> bool:
         """Whether a change also acts further down in a path or in a longer segment."""
-        stem, starts = _example(self._template, "7", "7"), (e.start for e in self._changes)
+        stem, starts = (
+            _example(self._template, "7", "7"),
+            (change.start for change in self._changes),
+        )
         probes = [stem + start.rstrip("/") + end for start in starts if start for end in ("", "/7")]
         probes += [_example(rewriting.path, "7", "7") + "7" for rewriting in rewritings]
         fitting = filter(Rewriting(self._template).fits, probes)
@@ -127,11 +132,18 @@ class Rewriter:
             if change.doubt:
                 raise NotCarriedError(change.doubt)
             overlays = sorted(_overlays(self._template, change.start), key=len)
-            fitting = [e for e in overlays if self._changed(_example(e, _TAIL, "PART"))[1][at]]
+            fitting = [
+                overlay
+                for overlay in overlays
+                if self._changed(_example(overlay, _TAIL, "PART"))[1][at]
+            ]
             if fitting:
                 # `/docs*` covers `/docs`, so the open form of the shortest overlay is enough.
                 stem = fitting[0].rstrip("/*")
-                yield next((e for e in fitting if e in (f"{stem}*", f"{stem}/*")), fitting[0])
+                yield next(
+                    (pattern for pattern in fitting if pattern in (f"{stem}*", f"{stem}/*")),
+                    fitting[0],
+                )
 
     def _covering(self, template: str, depth: int = 0) -> list[Rewriting]:
         """Return rewritings for all paths of a template."""
@@ -153,7 +165,7 @@ class Rewriter:
         if result == path or (strip != path and not re.search("PART|TAIL", strip)):
             found = Rewriting(template, strip="" if result == path else strip)
         else:
-            result = re.sub("PART([0-9]+)Z", lambda e: wildcards[int(e[1])], result)
+            result = re.sub("PART([0-9]+)Z", lambda match: wildcards[int(match[1])], result)
             found = Rewriting(template, rewrite=result.replace(_TAIL, "*"))
         if "TAIL" in found.rewrite or not self.agree([found], template):
             raise NotCarriedError(f"its rewriting of {self._template} has no equivalent")

@@ -70,14 +70,14 @@ def _namespaces_in(value: object) -> Iterator[str]:
     """Yield the namespaces of the services and callers that rules name, at any depth."""
     left = [value]
     while left:
-        each = left.pop()
-        if isinstance(each, dict):
-            if isinstance(name := each.get("namespace"), str) and name not in ("", "*"):
+        current = left.pop()
+        if isinstance(current, dict):
+            if isinstance(name := current.get("namespace"), str) and name not in ("", "*"):
                 yield name
             # `cluster` is the rate limit server, which is in Polaris' own namespace.
-            left += [inner for key, inner in each.items() if key != "cluster"]
-        elif isinstance(each, list):
-            left += each
+            left += [inner for key, inner in current.items() if key != "cluster"]
+        elif isinstance(current, list):
+            left += current
 
 
 def _rules_in(value: object, depth: int) -> Iterator[Plain]:

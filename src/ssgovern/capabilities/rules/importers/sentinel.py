@@ -93,8 +93,12 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
         return
     conversion.remark(_IN_JAVA)
     # `--service` may rename one app, but must not merge several.
-    renames = conversion.service and len({str(e["app"]) for e in rules if e.get("app")}) == 1
-    apps = [conversion.service if renames else e.get("app") or conversion.service for e in rules]
+    renames = (
+        conversion.service and len({str(rule["app"]) for rule in rules if rule.get("app")}) == 1
+    )
+    apps = [
+        conversion.service if renames else rule.get("app") or conversion.service for rule in rules
+    ]
     rules = [raw_rule | {"app": app} for raw_rule, app in zip(rules, apps, strict=True)]
     for number, rule in enumerate(rules, 1):
         if "apiName" in rule:
@@ -208,7 +212,9 @@ def _paths(route: str, conversion: Conversion) -> str | list[str]:
         _, colon, own = wildcard[1:-1].partition(":")
         return f"(?:{own})" if colon else {"*": "[^/]*", "?": "[^/]"}.get(wildcard, "[^/]+")
 
-    return "~" + "".join(expression(e) if n % 2 else re.escape(e) for n, e in enumerate(pieces))
+    return "~" + "".join(
+        expression(piece) if n % 2 else re.escape(piece) for n, piece in enumerate(pieces)
+    )
 
 
 def _is_plain_template(route: str) -> bool:

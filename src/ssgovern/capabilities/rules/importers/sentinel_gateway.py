@@ -132,7 +132,11 @@ def _parameter(item: ForeignFields, match: Plain) -> str:
 
 def _paths(name: str, app: str, rules: list[Plain]) -> list[str]:
     groups = [rule for rule in rules if (rule.get("apiName"), rule["app"]) == (name, app)]
-    items = [ForeignFields(e) for group in groups for e in as_list(group.get("predicateItems"))]
+    items = [
+        ForeignFields(predicate)
+        for group in groups
+        for predicate in as_list(group.get("predicateItems"))
+    ]
     if not items:
         raise NotCarriedError(f"the API group {name} is not in these files: pass its file too")
     return [path for fields in items for path in _patterns(fields)]

@@ -73,7 +73,11 @@ def carry_over(
         )
         routes = [ForeignFields(route) for route in as_list(gateway.take("routes") or None)]
         numbered = sorted(enumerate(routes, 1), key=lambda entry: entry[1].number("order"))
-        _add_routes([(e.text("id", str(number)), e) for number, e in numbered], defaults, writer)
+        _add_routes(
+            [(fields.text("id", str(number)), fields) for number, fields in numbered],
+            defaults,
+            writer,
+        )
         if conversion.documents:
             conversion.remark(
                 "CORS: requests and preflights from an origin that is not allowed are no longer "
@@ -137,5 +141,9 @@ def _weight_of(route: ForeignFields) -> tuple[str, str]:
 
 def _apart_from_target(route: ForeignFields) -> tuple[object, ...]:
     predicates = as_list(route.take("predicates") or None)
-    others = sorted(str(e) for e in predicates if not re.match(r"(.*'name': ')?Weight\b", str(e)))
+    others = sorted(
+        str(predicate)
+        for predicate in predicates
+        if not re.match(r"(.*'name': ')?Weight\b", str(predicate))
+    )
     return others, route.take("filters") or None, route.take("metadata") or None

@@ -128,7 +128,9 @@ class RouteReader:
             # Older versions need the base in each pattern, and newer ones add it.
             self._conversion.remark(f"paths that did not begin with the base path {base} now do")
             paths = (f"/{path.removeprefix('/')}" for path in self.route.paths or ["/**"])
-            self.route.paths = [e if f"{e}/".startswith(f"{base}/") else base + e for e in paths]
+            self.route.paths = [
+                path if f"{path}/".startswith(f"{base}/") else base + path for path in paths
+            ]
 
     def _read_metadata(self, metadata: ForeignFields) -> None:
         route, own = self.route, metadata.child("cors")
@@ -151,7 +153,9 @@ class RouteReader:
             if pattern.endswith("/**") and all(path.startswith(start) for path in paths):
                 return policy
             fixed = [re.split(r"[*?{]", path)[0] for path in (start, *paths)]
-            if any(e.startswith(fixed[0]) or fixed[0].startswith(e) for e in fixed[1:]):
+            if any(
+                prefix.startswith(fixed[0]) or fixed[0].startswith(prefix) for prefix in fixed[1:]
+            ):
                 self._conversion.note(f"not carried over: CORS for {pattern}, a part of its paths")
         return {}
 
@@ -307,7 +311,10 @@ class RouteReader:
         elif _HARMLESS.fullmatch(name):
             hint = ": write a `breaker` rule, and its time limit as a `call` rule"
             hint *= name in ("CircuitBreaker", "Hystrix")
-            if any(re.match(rf"(.*'name': ')?{name}\b", str(e)) for e in self._defaults.filters):
+            if any(
+                re.match(rf"(.*'name': ')?{name}\b", str(default_filter))
+                for default_filter in self._defaults.filters
+            ):
                 self._conversion.remark(f"default-filters: not carried over: {name}{hint}")
             else:
                 note(f"not carried over: {name}{hint}")
@@ -398,7 +405,7 @@ def _path_change(name: str, arguments: ForeignFields) -> PathChange:
     )
     return PathChange(
         lambda path, values: (
-            re.sub(r"\{(\w+)\}", lambda e: values.get(e[1], e[0]), text)
+            re.sub(r"\{(\w+)\}", lambda match: values.get(match[1], match[0]), text)
             + path * (name != "SetPath")
         )
     )

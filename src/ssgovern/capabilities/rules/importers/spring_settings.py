@@ -51,7 +51,10 @@ def values_in(file: str, text: str) -> list[Any]:
 def settings_of(documents: list[Any], conversion: Conversion) -> tuple[Plain, str]:
     """Merge documents as Spring does. Also return a setting that suggests a log-in, or ""."""
     # Nacos holds dynamic routes as a bare list.
-    given = [{"spring.cloud.gateway.routes": e} if isinstance(e, list) else e for e in documents]
+    given = [
+        {"spring.cloud.gateway.routes": document} if isinstance(document, list) else document
+        for document in documents
+    ]
     flattened = [_settings_in(element) for element in given]
     mappings = [element for element in given if isinstance(element, dict)]
     active = active_profiles(
@@ -60,7 +63,9 @@ def settings_of(documents: list[Any], conversion: Conversion) -> tuple[Plain, st
     security, applied = "", []
     for document, found in zip(given, flattened, strict=True):
         names = [".".join(relaxed(str(step)) for step in path) for path, _ in found]
-        security = security or next((e[0] for e in map(_SECURITY.match, names) if e), "")
+        security = security or next(
+            (match[0] for match in map(_SECURITY.match, names) if match), ""
+        )
         profiles = condition_of(document)
         is_relevant = any(name.startswith(("zuul.", "spring.cloud.gateway.")) for name in names)
         if not profiles or any(holds(profile, active) for profile in profiles):
@@ -75,7 +80,9 @@ def settings_of(documents: list[Any], conversion: Conversion) -> tuple[Plain, st
             is_filtered = any(re.search("filters|ignoredpatterns", name) for name in names)
             security = security or f"the profile {profiles[0]}" * is_filtered
     tree: dict[Any, Any] = {}
-    placeholders = Placeholders({}, [e for e, _ in applied if isinstance(e, dict)], secret=True)
+    placeholders = Placeholders(
+        {}, [setting for setting, _ in applied if isinstance(setting, dict)], secret=True
+    )
     for _, found in applied:
         replaced: set[int] = set()
         for path, value in found:

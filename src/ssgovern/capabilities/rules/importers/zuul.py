@@ -122,7 +122,8 @@ def _timeout_ms(service: str, tree: Plain, conversion: Conversion) -> float:
     commands = [f"hystrix.command.{command}.execution" for command in (service, "default")]
     switches = (section(tree, f"{command}.timeout").text("enabled") for command in commands)
     limits = (
-        section(tree, f"{e}.isolation.thread").number("timeoutInMilliseconds") for e in commands
+        section(tree, f"{command}.isolation.thread").number("timeoutInMilliseconds")
+        for command in commands
     )
     is_off = next(filter(None, switches), "").lower() == "false"
     command_ms = 0 if is_off else next(filter(None, limits), 0)

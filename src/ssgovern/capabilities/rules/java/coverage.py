@@ -74,7 +74,12 @@ def java_notes(documents: Iterable[RuleDocument], now_s: float) -> list[str]:
 def java_summary(documents: Sequence[RuleDocument]) -> Iterator[str]:
     """Say what each library makes of documents of which `left_out` names no rule."""
     for library in (SENTINEL, DUBBO):
-        rules = (rule for e in documents if e.kind in library.obeys for rule in e.rules)
+        rules = (
+            rule
+            for document in documents
+            if document.kind in library.obeys
+            for rule in document.rules
+        )
         if ignored := {document.kind for document in documents} - {*library.obeys}:
             yield f"{library.title} ignores rules of the kind {', '.join(sorted(ignored))}."
         elif not any(map(library.gaps_in, rules)):
@@ -109,7 +114,11 @@ def _sentinel_obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
             yield rule, obstacle
         elif plain.get(rule.id) and found:
             yield rule, f"{plain.pop(rule.id)} (a Spring Cloud Gateway does receive it)"
-    yield from ((e.rule, e.obstacle) for e in sentinel.expressions(rules) if plain.get(e.rule.id))
+    yield from (
+        (expression.rule, expression.obstacle)
+        for expression in sentinel.expressions(rules)
+        if plain.get(expression.rule.id)
+    )
 
 
 def _rule_sets(documents: list[RuleDocument], now_s: float) -> Iterator[RuleSet]:

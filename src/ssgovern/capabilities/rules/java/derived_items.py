@@ -219,14 +219,22 @@ class JavaItems:
         ):
             # Only the default group's rules apply then, so no other group's labels may count.
             own = {
-                group: [e for e in listed if group == DEFAULT_GROUP or is_of_dubbo(e.metadata)]
+                group: [
+                    instance
+                    for instance in listed
+                    if group == DEFAULT_GROUP or is_of_dubbo(instance.metadata)
+                ]
                 for group, listed in own.items()
             }
         interface = dubbo.sources_of(name.subject)[1] if name.is_of_interface else ""
         offers = await self._instances(item, interface, namespace.groups_of(interface))
         providers = providers_among(
             chain.from_iterable(own.values()),
-            (e for e in chain(*offers.values()) if e.metadata.get("application") == application),
+            (
+                instance
+                for instance in chain(*offers.values())
+                if instance.metadata.get("application") == application
+            ),
         )
         return book.content(name, application, providers)
 
@@ -256,7 +264,9 @@ class JavaItems:
             return books[DEFAULT_GROUP]
         providers = await self._all_providers(item)
         providing = {
-            (name, group, host) for group, e in providers.items() for name, host in e.hosts()
+            (name, group, host)
+            for group, dubbo_providers in providers.items()
+            for name, host in dubbo_providers.hosts()
         }
         return namespace.combine(books, providing, self._wall_ms() / 1000.0)
 

@@ -117,7 +117,11 @@ def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
 
 def has_split(rules: RuleSet) -> bool:
     """Whether a condition rule has weights, which the releases `WITHOUT_SPLITS` cannot parse."""
-    return any(len(e.translation.portions) > 1 for e in _routes(rules) if e.translation is not None)
+    return any(
+        len(expression.translation.portions) > 1
+        for expression in _routes(rules)
+        if expression.translation is not None
+    )
 
 
 def selections(rule: Rule) -> list[Labels]:

@@ -73,7 +73,10 @@ class NamespaceRules:
                 self._faults.fault(error.code, text, self._registry.namespace, error)
 
     async def _list(self) -> None:
-        listed = {(e.service, e.group): e.revision for e in await self._registry.services()}
+        listed = {
+            (service.service, service.group): service.revision
+            for service in await self._registry.services()
+        }
         if groups := {group for _, group in listed}.union(*self._homes.values()) - {DEFAULT_GROUP}:
             groups &= {*await self._registry.configuration.groups()}
         of_dubbo = {group for name, group in listed if name.startswith(dubbo.PROVIDERS)}
@@ -165,5 +168,5 @@ def _after(document: RuleDocument, own: Iterable[RuleDocument]) -> RuleDocument:
     """
     taken = {rule.id for other in own if other.title == document.title for rule in other.rules}
     title = f"{document.title}@{DEFAULT_GROUP}"
-    rules = (replace(e, document=title) if e.id in taken else e for e in document.rules)
+    rules = (replace(rule, document=title) if rule.id in taken else rule for rule in document.rules)
     return replace(document, part=f"~{document.part}", rules=tuple(rules))

@@ -74,7 +74,9 @@ def providers_among(
         own.append((Provider(instance, (instance.address,), _visible(instance)), stated))
     if not own:
         return []
-    web = [_stated(e, version_of(e)) for e in listed if not is_of_dubbo(e.metadata)]
+    web = [
+        _stated(member, version_of(member)) for member in listed if not is_of_dubbo(member.metadata)
+    ]
     owners = _owners([stated for _, stated in own], web)
     return [
         provider._replace(
@@ -96,7 +98,10 @@ def select(labels: Labels, providers: Sequence[Provider], *, is_lane: bool = Fal
     return Selected(
         [provider for provider, verdict in verdicts if is_member(verdict)],
         [provider for provider, verdict in verdicts if len(verdict) > 1],
-        any(is_member(v) != _dubbo_accepts(labels, accepts, e.visible) for e, v in verdicts),
+        any(
+            is_member(v) != _dubbo_accepts(labels, accepts, provider.visible)
+            for provider, v in verdicts
+        ),
     )
 
 
@@ -154,7 +159,11 @@ def _eliminate(
         for index in indexes:
             own = _kind(providers[index])
             if sum(map(bool, own)) == stated:
-                kinds = [e for e in free if all(a in ("", b) for a, b in zip(own, e, strict=True))]
+                kinds = [
+                    candidate
+                    for candidate in free
+                    if all(a in ("", b) for a, b in zip(own, candidate, strict=True))
+                ]
                 left.subtract(kinds if len(kinds) == 1 else ())
                 yield index, kinds
 

@@ -88,7 +88,10 @@ class DubboProviders(RuleSource[model_pb2.Instance]):
         found = {}
         for copy in () if self._topic is None else self._topic.copies():
             if DubboProviders not in copy.rendered:
-                pairs = ((e.metadata.get("application", ""), e.host) for e in copy.messages())
+                pairs = (
+                    (instance.metadata.get("application", ""), instance.host)
+                    for instance in copy.messages()
+                )
                 copy.rendered[DubboProviders] = frozenset(pairs)
             found[copy.key.service] = copy.rendered[DubboProviders]
         return found

@@ -133,8 +133,12 @@ async def _commonest(
     thrown: list[CommonException] = []
     for summary in (await querier.ask(failed)).traces:
         trace = await querier.ask(queries.TraceQuery(**times, trace_id=summary.trace_id))
-        for span in (e for e in trace.spans if e.failed and e.service == alarm.service):
-            fields = {key: text for e in span.events for key, text in e.attributes.items()}
+        for span in (
+            trace_span
+            for trace_span in trace.spans
+            if trace_span.failed and trace_span.service == alarm.service
+        ):
+            fields = {key: text for event in span.events for key, text in event.attributes.items()}
             name = fields.get("exception.type") or span.attributes.get("error.type", "")
             # Without an exception, OpenTelemetry names the status.
             if name and not name.isdigit():

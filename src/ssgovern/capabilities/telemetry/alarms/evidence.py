@@ -31,7 +31,9 @@ def doubt_about(
     is_partial = ledger.is_late or namespace in ledger.unlisted
     for service, name, version in meanings:
         key = namespace, service, name
-        phases = {e.subject: e.progress.phase for e in ledger.alarms if e.key[:3] == key}
+        phases = {
+            alarm.subject: alarm.progress.phase for alarm in ledger.alarms if alarm.key[:3] == key
+        }
         if "pending" in phases.values():
             return "pending"
         rule = rules.get((service, name)) or rules.get((EVERY, name))

@@ -261,9 +261,13 @@ class AlarmLedger(AlarmRecord):
             alarms = in_turns(alarms, lambda alarm: (alarm.namespace, rank(alarm)))
         alarms.sort(key=rank)
         # A route or instance without data is no news.
-        unlisted = Counter(e.namespace for e in alarms[most:] if not (rank(e)[0] and e.subject))
+        unlisted = Counter(
+            alarm.namespace for alarm in alarms[most:] if not (rank(alarm)[0] and alarm.subject)
+        )
         needed = {alarm.episode for alarm in alarms[:most]}
-        needed |= {e.id for e in self.events if any(m.status == "sending" for m in e.messages)}
+        needed |= {
+            event.id for event in self.events if any(m.status == "sending" for m in event.messages)
+        }
         needed |= {event.id for event in self.events[::-1][:most]}
         events = [event for event in self.events if event.id in needed]
         fields = {"alarms": alarms[:most], "events": events, "unlisted": dict(unlisted)}

@@ -66,7 +66,10 @@ async def notices(
         found = [notice for notice in posted if notice.time_ms >= since_ms]
         if {"publishes", "approvals"} & set(wanted.kinds):
             found += await _of_all_nodes(cluster_client, wanted)
-    found = sorted((e for e in found if e.kind in wanted.kinds), key=lambda e: e.time_ms)
+    found = sorted(
+        (notice for notice in found if notice.kind in wanted.kinds),
+        key=lambda notice: notice.time_ms,
+    )
     return found[: limits.ALARMS_NOTICES_MAX]
 
 
@@ -128,7 +131,9 @@ def _publish(change: SystemChange) -> Notice:
 
 
 def _proposals(parts: Iterable[Items], since_ms: int) -> Iterator[Notice]:
-    for publication in (e.published for part in parts for _, some in part.proposals for e in some):
+    for publication in (
+        proposal.published for part in parts for _, some in part.proposals for proposal in some
+    ):
         key, version = key_from_wire(publication.item), publication.version
         if version.published_at_ms >= since_ms:
             document = DocumentName.from_item(key.service)

@@ -79,9 +79,13 @@ class AlarmOperations:
         """Return the alarms that are not `ok`, the rules, the silences and the problems."""
         is_shown, ledger = self._filter(query), await self._ledger()
         now_ms = self._service.runtime.wall_ms()
-        silences = [e for e in await self._silences() if is_shown(e.namespace, e.service)]
+        silences = [
+            silence
+            for silence in await self._silences()
+            if is_shown(silence.namespace, silence.service)
+        ]
         alarms = self._shown(
-            (e for e in ledger.alarms if is_shown(e.namespace, e.service)), silences
+            (alarm for alarm in ledger.alarms if is_shown(alarm.namespace, alarm.service)), silences
         )
         evaluator = await self._evaluator(ledger)
         problems = (
@@ -121,7 +125,9 @@ class AlarmOperations:
             rules=[rule for rule in ledger.rules if is_shown(rule.namespace, rule.service)],
             silences=silences,
             receivers=receivers,
-            receivers_elsewhere=[e for e in receivers if not ledger.serves(e, query.namespace)],
+            receivers_elsewhere=[
+                receiver for receiver in receivers if not ledger.serves(receiver, query.namespace)
+            ],
             failures=failures,
             problems=problems,
         )
@@ -131,7 +137,11 @@ class AlarmOperations:
         found = [alarm for alarm in (await self._ledger()).alarms if alarm.progress.is_open]
         names = {alarm.namespace for alarm in found if namespace in ("", alarm.namespace)}
         filters = {name: self._filter(bodies.AlarmsQuery(namespace=name)) for name in names}
-        found = [e for e in found if e.namespace in names and filters[e.namespace](*e.key[:2])]
+        found = [
+            alarm
+            for alarm in found
+            if alarm.namespace in names and filters[alarm.namespace](*alarm.key[:2])
+        ]
         return self._shown(found, await self._silences()) if found else []
 
     async def is_complete(self) -> bool:
@@ -154,7 +164,13 @@ class AlarmOperations:
             for alarm in alarms
             if alarm.progress.phase != "ok"
         ]
-        shown.sort(key=lambda e: (not e.is_open, _PHASES.index(e.phase), LEVELS.index(e.level)))
+        shown.sort(
+            key=lambda alarm: (
+                not alarm.is_open,
+                _PHASES.index(alarm.phase),
+                LEVELS.index(alarm.level),
+            )
+        )
         return shown
 
     async def history(self, query: bodies.AlarmHistoryQuery) -> bodies.AlarmHistory:
@@ -194,7 +210,14 @@ class AlarmOperations:
 
     async def _evaluator(self, ledger: AlarmLedger) -> str:
         found = await self._service.collectors(self._cluster_client) if ledger.evaluator else []
-        return next((e.id for e in found if e.id == ledger.evaluator and e.is_available), "")
+        return next(
+            (
+                collector.id
+                for collector in found
+                if collector.id == ledger.evaluator and collector.is_available
+            ),
+            "",
+        )
 
     # --- silences --------------------------------------------------------------------------
 
@@ -293,7 +316,7 @@ class AlarmOperations:
 
     def _usable(self, ledger: AlarmLedger, namespace: str) -> list[str]:
         if self._reach is not None:
-            in_any_group = Reach(e._replace(group=DEFAULT_GROUP) for e in self._reach.patterns)
+            in_any_group = Reach(key._replace(group=DEFAULT_GROUP) for key in self._reach.patterns)
             if not visible_in(in_any_group, namespace):
                 return []
         return [receiver for receiver in ledger.receivers if ledger.serves(receiver, namespace)]
@@ -333,7 +356,11 @@ class AlarmOperations:
 
     async def _test(self, receiver: str) -> bodies.ReceiverTest:
         evaluator = (await self._ledger()).evaluator
-        found = [e for e in await self._service.collectors(self._cluster_client) if e.is_available]
+        found = [
+            address
+            for address in await self._service.collectors(self._cluster_client)
+            if address.is_available
+        ]
         if not found:
             if self._service.sender is None:
                 raise UnavailableError(

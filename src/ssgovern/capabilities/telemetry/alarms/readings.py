@@ -248,7 +248,10 @@ def _over(
         }
     if when.metric == "refused-ratio":
         ratios = refused_ratios(
-            {service: max(e.calls for e in sides) for (service, _), sides in measured.items()},
+            {
+                service: max(figures.calls for figures in sides)
+                for (service, _), sides in measured.items()
+            },
             {service: rate * STEP_S for service, rate in by_rules.items()},
             interval.rule_counts.get(window_s, ()),
             calls_min,

@@ -75,7 +75,9 @@ class _SentFigures:
         # The lack of calls is itself what `rate` with `below` reports.
         if when.metric in readings.OF_CALLS and when.below is None:
             called = await self._ask(queries.ServiceCallsQuery, top=5_000)
-            is_called = called.more or any(service in ("", e.service) for e in called.services)
+            is_called = called.more or any(
+                service in ("", calls.service) for calls in called.services
+            )
             if not (is_called or await self._is_sampled(service, "")):
                 return f"now: no telemetry has arrived from or about {whose} lately"
         return ""

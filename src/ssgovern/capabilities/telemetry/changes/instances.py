@@ -93,7 +93,11 @@ async def from_registry(
         wanted = EventFilter(kinds, text, since_ms, until_ms)
         page = await cluster_client.events_of(scope.namespace, wanted, limits.CHANGES_WAIT_MS)
         missing.extend(why for _, why in page.failed)
-        own = [e for e in page.events if e.key and scope.covers(e.key.service, scope.since_ms)]
+        own = [
+            event
+            for event in page.events
+            if event.key and scope.covers(event.key.service, scope.since_ms)
+        ]
         is_full = len(page.events) == node_limits.EVENTS_PAGE_MAX
         is_full = is_full and page.events[0].time_ms >= scope.since_ms
         return own, min(page.events[0].time_ms + 1, until_ms - 1) if is_full else 0
@@ -130,7 +134,9 @@ async def from_registry(
     for key, instances in seen.items():
         _add_starts(deployments, key, lives.corrected(key, instances), scope)
     actions, older_ms = await events(_ACTIONS, scope.since_ms, scope.until_ms)
-    for key in dict.fromkeys(e.key for e in actions if e.key and e.instance_id.startswith("copy-")):
+    for key in dict.fromkeys(
+        event.key for event in actions if event.key and event.instance_id.startswith("copy-")
+    ):
         await look_up(key)
     found = [change for some in deployments.values() for change in some]
     found += operators_actions(actions, sites)
@@ -152,7 +158,11 @@ def _add_starts(
         owners.setdefault(application or key.service, []).append(instance)
     for name, own in owners.items():
         if name == key.service:
-            if found := [e for e in started_versions(key, own) if scope.covers(name, e.time_ms)]:
+            if found := [
+                system_change
+                for system_change in started_versions(key, own)
+                if scope.covers(name, system_change.time_ms)
+            ]:
                 deployments[key] = found
         elif scope.covers(name, started_ms := min(instance.registered_at_ms for instance in own)):
             owner = key._replace(service=name)
@@ -166,7 +176,11 @@ def started_versions(key: ServiceKey, instances: Sequence[Instance]) -> Iterator
         own = [instance for instance in instances if instance.version == version]
         started_ms = min(instance.registered_at_ms for instance in own)
         # Disabling a version is a way back only while an earlier version takes its calls.
-        earlier = (e for e in instances if (e.registered_at_ms, e.version) < (started_ms, version))
+        earlier = (
+            instance
+            for instance in instances
+            if (instance.registered_at_ms, instance.version) < (started_ms, version)
+        )
         can_leave = any(instance.available for instance in earlier)
         command = _updates(key, [instance.id for instance in own], "--disable") if can_leave else ""
         yield _deployment("start", key, version, started_ms, command)
@@ -241,7 +255,8 @@ def operators_actions(
         return _action(event)
 
     for (key, action, *_), alike in groupby(
-        events, lambda e: (e.key, action_of(e), e.author, e.time_ms // _SAME_ACTION_MS)
+        events,
+        lambda event: (event.key, action_of(event), event.author, event.time_ms // _SAME_ACTION_MS),
     ):
         if key is None or action is None:
             continue
@@ -306,7 +321,9 @@ async def from_calls(
     new, counts = set(first_ms), Counter(name for name, _ in first_ms)
     if new and since_ms > 0:
         # Only the latest services are searched, and those with several versions always qualify.
-        last_ms = {name: ms for (name, _), ms in sorted(first_ms.items(), key=lambda e: e[1])}
+        last_ms = {
+            name: ms for (name, _), ms in sorted(first_ms.items(), key=lambda entry: entry[1])
+        }
         sure_ms = sorted(ms for name, ms in last_ms.items() if counts[name] > 1)
         unsearched_ms = sure_ms[: -limits.CHANGES_SERVICES_MAX]
         some = [name for name, ms in last_ms.items() if unsearched_ms and ms >= unsearched_ms[-1]]
@@ -322,7 +339,11 @@ async def from_calls(
     for name in services[: limits.CHANGES_SERVICES_MAX]:
         own = new_versions[name] = {version for service, version in new if service == name}
         # Calls cannot move before a second version appears.
-        began_ms = min(first_ms[name, e] for e in own) if 0 < len(own) >= counts[name] - 1 else 0
+        began_ms = (
+            min(first_ms[name, instance] for instance in own)
+            if 0 < len(own) >= counts[name] - 1
+            else 0
+        )
         from_ms[name] = max(scope.since_ms, began_ms - _LEAD_MS)
     range_of = {name: bisect_left(_RANGES_MS, scope.until_ms - ms) for name, ms in from_ms.items()}
     read: dict[str, list[VersionStep]] = {}
@@ -411,7 +432,11 @@ def without_repeats(changes: Sequence[SystemChange]) -> list[SystemChange]:
 
 def without_undoing_rollouts(changes: Sequence[SystemChange]) -> list[SystemChange]:
     """Offer no undo for the marks that follow a rollout's move, as they keep a bad version out."""
-    shifts = [(e.group, e.service, e.time_ms) for e in changes if e.kind == "rollout"]
+    shifts = [
+        (change.group, change.service, change.time_ms)
+        for change in changes
+        if change.kind == "rollout"
+    ]
 
     def is_mark(change: SystemChange) -> bool:
         return change.kind == "operator" and any(
@@ -420,7 +445,10 @@ def without_undoing_rollouts(changes: Sequence[SystemChange]) -> list[SystemChan
             for group, service, time_ms in shifts
         )
 
-    return [e.model_copy(update={"undo_command": ""}) if is_mark(e) else e for e in changes]
+    return [
+        change.model_copy(update={"undo_command": ""}) if is_mark(change) else change
+        for change in changes
+    ]
 
 
 def _deployment(

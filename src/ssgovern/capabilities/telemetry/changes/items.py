@@ -75,7 +75,9 @@ async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChang
         if len(newest_ms) > scan.limit and item.published_at_ms <= newest_ms[0]:
             break
         key = item.key._replace(group=split_group(item.key.group)[1])
-        if version.published_at_ms < scan.until_ms and not any(e(key, version) for e in hiding):
+        if version.published_at_ms < scan.until_ms and not any(
+            hides(key, version) for hides in hiding
+        ):
             found.append((key, item, version))
             push = heappushpop if len(newest_ms) > scan.limit else heappush
             push(newest_ms, version.published_at_ms)

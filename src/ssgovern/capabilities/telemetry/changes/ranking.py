@@ -48,7 +48,9 @@ def failure_chain(graph: CallGraph, service: str) -> list[str]:
     """Follow the calls with the most failures; return the callees on the way, nearest first."""
     least, chain = _failures_min(graph, service), [service]
     edges = [edge for edge in graph.edges if edge.errors > least]
-    while onward := [e for e in edges if e.caller == chain[-1] and e.callee not in chain]:
+    while onward := [
+        edge for edge in edges if edge.caller == chain[-1] and edge.callee not in chain
+    ]:
         chain.append(max(onward, key=lambda edge: edge.errors).callee)
     return chain[1 : HOPS_MAX + 1]
 
@@ -57,13 +59,19 @@ def bystanders(graph: CallGraph, service: str) -> set[str]:
     """Return the callees that get too few calls to explain a service's failures."""
     least, callers = _failures_min(graph, service), {service, *failing_callees(graph, service)}
     edges = [edge for edge in graph.edges if edge.caller in callers]
-    return {e.callee for e in edges} - {e.callee for e in edges if e.calls >= least} - callers
+    return (
+        {edge.callee for edge in edges}
+        - {edge.callee for edge in edges if edge.calls >= least}
+        - callers
+    )
 
 
 def failing_routes(routes: Sequence[NamedCalls]) -> list[NamedCalls]:
     """Return the routes with the most failures."""
     least = _SHARE_MIN * sum(calls.errors for calls in routes)
-    return sorted((e for e in routes if e.errors > least), key=lambda e: -e.errors)[:_ROUTES_MAX]
+    return sorted(
+        (calls for calls in routes if calls.errors > least), key=lambda calls: -calls.errors
+    )[:_ROUTES_MAX]
 
 
 def callees_of(route: NamedCalls, tree: CallTree) -> set[str]:
@@ -93,4 +101,7 @@ def likeliest(
                 latest[key] = change
     # A crash is often the effect of another change, and every deployment brings stops.
     ranks = {"worse": 0, "crash": 2, "no-worse": 3, "stop": 4, "return": 4}
-    return sorted(latest.values(), key=lambda e: ranks.get(e.verdict or e.kind, 1))[:_LIKELY_MAX]
+    return sorted(
+        latest.values(),
+        key=lambda system_change: ranks.get(system_change.verdict or system_change.kind, 1),
+    )[:_LIKELY_MAX]

@@ -46,7 +46,10 @@ def steps_of(answer: OutcomeList) -> dict[str, list[VersionStep]]:
 
 def turning_points(steps: Sequence[VersionStep]) -> list[int]:
     """Return the times at which a version's calls begin or end, oldest first."""
-    starts, ends = {(e.start_ms, e.version) for e in steps}, {(e.end_ms, e.version) for e in steps}
+    starts, ends = (
+        {(step.start_ms, step.version) for step in steps},
+        {(step.end_ms, step.version) for step in steps},
+    )
     return sorted(time_ms for time_ms, _ in starts ^ ends)
 
 
@@ -55,7 +58,9 @@ def moves(steps: Sequence[VersionStep], new: Collection[str]) -> Iterator[Versio
     first_ms = {step.version: step.start_ms for step in reversed(steps)}
     for version, began_ms in first_ms.items():
         own = [step for step in steps if step.version == version]
-        older = [e for e in steps if e.version != version and first_ms[e.version] <= began_ms]
+        older = [
+            step for step in steps if step.version != version and first_ms[step.version] <= began_ms
+        ]
         calls = sum(step.calls for step in own)
         all_calls = sum(step.calls for step in steps if began_ms <= step.start_ms < own[-1].end_ms)
         if version in new:
@@ -71,7 +76,9 @@ def moves(steps: Sequence[VersionStep], new: Collection[str]) -> Iterator[Versio
                 continue
             if last:
                 heir = max(pause, key=lambda step: step.calls).version
-                taken = next(e for e in older if e.version == heir and e.end_ms >= since_ms)
+                taken = next(
+                    step for step in older if step.version == heir and step.end_ms >= since_ms
+                )
                 yield VersionMove("back", taken, version)
             if following:
                 yield VersionMove("again", following)

@@ -176,9 +176,9 @@ def _table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
         click.echo(_NOTHING, err=True)
 
 
-def _figures(each: Document) -> list[str]:
-    durations = (_duration(each[name] * 1000) for name in ("p50_ms", "p99_ms"))
-    return [str(each["calls"]), f"{each['rate']:.2f}/s", str(each["errors"]), *durations]
+def _figures(summary: Document) -> list[str]:
+    durations = (_duration(summary[name] * 1000) for name in ("p50_ms", "p99_ms"))
+    return [str(summary["calls"]), f"{summary['rate']:.2f}/s", str(summary["errors"]), *durations]
 
 
 def _note_sampling(figures: Sequence[Document]) -> None:
@@ -221,7 +221,10 @@ async def topology(target: Target, /, **given: object) -> None:
     """Show which services call which."""
 
     def show(answer: Document) -> None:
-        rows = [[e["caller"] or "(unknown)", e["callee"], *_figures(e)] for e in answer["edges"]]
+        rows = [
+            [edge["caller"] or "(unknown)", edge["callee"], *_figures(edge)]
+            for edge in answer["edges"]
+        ]
         _table(("CALLER", "CALLEE", *_FIGURES), rows)
         _note_sampling(answer["edges"])
 
@@ -243,7 +246,10 @@ async def traces(target: Target, /, *, is_all: bool, **given: object) -> None:
     """List traces, or those with a span that matches SEARCH."""
 
     def show(answer: Document) -> None:
-        rows = [[e["trace_id"], _time(e["start_us"]), *_span(e, 0)] for e in answer["traces"]]
+        rows = [
+            [trace["trace_id"], _time(trace["start_us"]), *_span(trace, 0)]
+            for trace in answer["traces"]
+        ]
         _table(("TRACE", "TIME", "SERVICE", "SPAN", "DURATION", "FAILED"), rows)
 
     if is_all:
@@ -395,7 +401,10 @@ async def call_tree(target: Target, /, **given: object) -> None:
     """
 
     def row(hop: Document) -> list[str]:
-        shares = ["queued" if hop["is_queued"] else f"{hop[e]:.1%}" for e in ("share", "own_share")]
+        shares = [
+            "queued" if hop["is_queued"] else f"{hop[field]:.1%}"
+            for field in ("share", "own_share")
+        ]
         return [
             ". " * hop["depth"] + f"{hop['service']} {hop['route']}".strip(),
             *(f"{hop['per_request']:g}", str(hop["errors"]), _duration(hop["mean_ms"] * 1000)),

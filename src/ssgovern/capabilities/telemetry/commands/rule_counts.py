@@ -54,13 +54,21 @@ async def rules(target: Target, /, *, service: str, **given: object) -> None:
     figures = figures_of(service, documents, counts, time.time())
     if target.json:
         totals = [
-            {"id": e.id, "passed": e.total.passed, "refused": e.total.refused}
-            | {"resources": e.resources}
-            for e in figures
+            {
+                "id": own_figures.id,
+                "passed": own_figures.total.passed,
+                "refused": own_figures.total.refused,
+            }
+            | {"resources": own_figures.resources}
+            for own_figures in figures
         ]
         print_json(answer | {"rules": totals})
         return
-    own = [RuleFigures(e.resource, [e]) for e in counts if e.resource and e.counted_by == service]
+    own = [
+        RuleFigures(rule_counts.resource, [rule_counts])
+        for rule_counts in counts
+        if rule_counts.resource and rule_counts.counted_by == service
+    ]
     is_divided = given["points"] is not None
     if figures:
         _print("RULE", figures, is_divided=is_divided)
@@ -86,8 +94,8 @@ def _print(kind: str, found: list[RuleFigures], *, is_divided: bool) -> None:
     for figures in found:
         name = f"{figures.id} (deleted)" if figures.is_gone else figures.id
         sources = ", ".join(
-            f"{e.counted_by} ({e.source}{f': all of {e.resource}' if e.resource else ''})"
-            for e in figures.counts
+            f"{row.counted_by} ({row.source}{f': all of {row.resource}' if row.resource else ''})"
+            for row in figures.counts
         )
         for point in figures.points if is_divided else [figures.total] * bool(figures.counts):
             at = datetime.fromtimestamp(point.time_ms / 1000).astimezone().isoformat(" ")[:19]

@@ -50,7 +50,10 @@ async def changes_in(
 def marks_of(visit: PageVisit, found: SystemChanges) -> list[ChartMark]:
     """Return the marks for a chart, oldest first."""
     language = visit.call.renderer.language
-    return [ChartMark(e.time_ms, e.kind, e.sentence(language)) for e in reversed(found.changes)]
+    return [
+        ChartMark(change.time_ms, change.kind, change.sentence(language))
+        for change in reversed(found.changes)
+    ]
 
 
 def _rights(site: Site, call: ConsoleCall) -> ChangeRights:

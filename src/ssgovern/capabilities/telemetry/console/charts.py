@@ -123,7 +123,11 @@ class TimeAxis(NamedTuple):
         ticks = range(-(-since_ms // tick_ms) * tick_ms, until_ms, tick_ms)
         marks = [(self.x(mark.time_ms), mark) for mark in self.marks]
         readings = [
-            [self.x(ms), ms, *(unit.write(e[ms]) if ms in e else "" for e in shown.values())]
+            [
+                self.x(ms),
+                ms,
+                *(unit.write(series[ms]) if ms in series else "" for series in shown.values()),
+            ]
             for ms in sorted({ms for points in shown.values() for ms in points})
         ]
         return LineChart(

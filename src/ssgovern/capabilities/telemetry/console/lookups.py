@@ -66,7 +66,7 @@ async def collector_facts(site: Site, call: ConsoleCall) -> CollectorFacts:
         collector.id
         for collector in collectors
         if collector.is_dropping_series
-        or any(e.why in ("overload", "unstored") for e in collector.losses)
+        or any(loss.why in ("overload", "unstored") for loss in collector.losses)
     ]
     return CollectorFacts(sorted(names - {COLLECTORS.namespace}), f"http://{address}", losing)
 

@@ -110,7 +110,9 @@ async def _are_alarms_partial(site: Site, call: ConsoleCall) -> bool:
 
 async def _count(site: Site, call: ConsoleCall) -> Response:
     found = await _firing(site, call)
-    loud = [] if isinstance(found, SsGovernError) else [e for e in found if not e.silenced]
+    loud = (
+        [] if isinstance(found, SsGovernError) else [alarm for alarm in found if not alarm.silenced]
+    )
     count = "?" if isinstance(found, SsGovernError) else len(loud)
     answer = {"count": count, "url": url(f"{HOME}/alarms", ns=loud and loud[0].namespace)}
     return Response(json.dumps(answer), media_type="application/json")
@@ -120,7 +122,9 @@ async def _alarms_of_service(site: Site, call: ConsoleCall, key: ServiceKey) -> 
     found = await _firing(site, call)
     if isinstance(found, SsGovernError):
         return Markup()  # The menu's count shows that the alarms are unknown.
-    own = [e for e in found if (e.namespace, e.service) == (key.namespace, key.service)]
+    own = [
+        alarm for alarm in found if (alarm.namespace, alarm.service) == (key.namespace, key.service)
+    ]
     words = AlarmWords(call.renderer.language)
     return call.renderer.piece("telemetry_alarmed", own, words, _NAMED)
 
@@ -203,7 +207,10 @@ async def _asked[T](
     ask: Callable[[list[PageVisit]], Awaitable[T]],
 ) -> T | SsGovernError:
     some = tuple(namespaces[:_NAMESPACES_MAX])
-    visits = [PageVisit(site, call, PageAddress.of("", {"namespace": e}, {}, ["1m"])) for e in some]
+    visits = [
+        PageVisit(site, call, PageAddress.of("", {"namespace": namespace}, {}, ["1m"]))
+        for namespace in some
+    ]
     cache_key = ask, some, reach_of(site, call, "read"), call.who and call.who.credential
     return await call.queries.briefly(cache_key, partial(ask, visits))
 
@@ -276,12 +283,17 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
         (notes, "clearing", [alarm for alarm in alarms if alarm.phase == "clearing"]),
     ):
         link = url(f"{HOME}/alarms", ns=some[0].namespace) if some else ""
-        reason(into, key, [f"{e.name} ({_named(e.namespace, e.service)})" for e in some], link)
+        reason(
+            into,
+            key,
+            [f"{alarm.name} ({_named(alarm.namespace, alarm.service)})" for alarm in some],
+            link,
+        )
     for into, condition in ((bad, "failing"), (notes, "slow")):
         places = [
-            (e.at.namespace, e.service.calls.service)
-            for e in troubles.found
-            if e.service.condition == condition
+            (trouble.at.namespace, trouble.service.calls.service)
+            for trouble in troubles.found
+            if trouble.service.condition == condition
         ]
         link = service_path(*places[0]) if places else ""
         reason(into, condition, [_named(*place) for place in places], link)

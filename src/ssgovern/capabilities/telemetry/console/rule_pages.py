@@ -145,7 +145,9 @@ def _sparks(points: Sequence[RulePoint], found: RuleCountsList) -> tuple[str, st
         placed = (f"{100 * n / len(times):.1f},{y:.1f}" for n, y in enumerate(heights))
         return " ".join(placed) if any(values.values()) else ""
 
-    return line({e.time_ms: e.passed for e in points}), line({e.time_ms: e.refused for e in points})
+    return line({point.time_ms: point.passed for point in points}), line(
+        {point.time_ms: point.refused for point in points}
+    )
 
 
 # --- the page ------------------------------------------------------------------------------
@@ -170,9 +172,17 @@ async def _fill(visit: PageVisit) -> None:
     figures, found = await _figures(visit, key, window, _CHART_POINTS, resource)
     if resource:
         name = resource
-        counts = [e for e in found.counts if (e.counted_by, e.resource) == (service, resource)]
+        counts = [
+            rule_counts
+            for rule_counts in found.counts
+            if (rule_counts.counted_by, rule_counts.resource) == (service, resource)
+        ]
     else:
-        busiest = max(figures, key=lambda e: (e.total.refused, e.total.passed), default=None)
+        busiest = max(
+            figures,
+            key=lambda own_figures: (own_figures.total.refused, own_figures.total.passed),
+            default=None,
+        )
         name = at.text("rule") or (busiest.id if busiest else "")
         counts = [rule_counts for rule in figures if rule.id == name for rule_counts in rule.counts]
     points = by_step(point for rule_counts in counts for point in rule_counts.points)
@@ -223,7 +233,8 @@ def _charts(
     axis, say = TimeAxis(visit.covered, step_ms), visit.call.renderer.say
     # The newest step is still filling, so it is divided by the time that has passed in it.
     seconds = {
-        e.time_ms: min(step_ms, max(visit.now_ms - e.time_ms, 10_000)) / 1000 for e in points
+        point.time_ms: min(step_ms, max(visit.now_ms - point.time_ms, 10_000)) / 1000
+        for point in points
     }
     rates = {
         say(f"telemetry_count_{name}"): [

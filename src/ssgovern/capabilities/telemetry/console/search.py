@@ -39,9 +39,11 @@ async def _unregistered(site: Site, call: ConsoleCall, text: str) -> list[Search
         service for service in await called_services(site, call) if wanted in service[1].casefold()
     ]
     namespaces = {namespace for namespace, _ in found}
-    registered = {(name, e.key.service) for name in namespaces for e in summary.of_namespace(name)}
+    registered = {
+        (name, counts.key.service) for name in namespaces for counts in summary.of_namespace(name)
+    }
     unregistered = (key for key in found if key not in registered)
-    return [SearchHit(e[1], service_path(*e), namespace_label(e[0])) for e in unregistered]
+    return [SearchHit(key[1], service_path(*key), namespace_label(key[0])) for key in unregistered]
 
 
 async def _trace(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
@@ -51,7 +53,9 @@ async def _trace(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
     listed = await site.namespaces.listed(call)
     chosen = (await site.namespaces.remembered(call)).name
     namespaces = [
-        e for e in dict.fromkeys((chosen, *listed)) if has_right_in(call.who, e, _RECORDS)
+        namespace
+        for namespace in dict.fromkeys((chosen, *listed))
+        if has_right_in(call.who, namespace, _RECORDS)
     ]
 
     async def look() -> list[SearchHit]:

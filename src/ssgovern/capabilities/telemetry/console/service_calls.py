@@ -79,7 +79,7 @@ async def fill(visit: PageVisit) -> None:
     calls = {**scope, "service": key.service, "caller": at.text("caller")}
     around = TopologyQuery(**scope, around=key.service, top=_NEIGHBOURS_MAX)
     near = await visit.ask(around.focused(services=[key.service], is_whole=True))
-    near.edges.sort(key=lambda e: graph.condition_of(e, at.bounds.of(e.callee)) == "ok")
+    near.edges.sort(key=lambda edge: graph.condition_of(edge, at.bounds.of(edge.callee)) == "ok")
     callers = [edge for edge in near.edges if edge.callee == key.service]
     callees = [edge for edge in near.edges if edge.caller == key.service]
     size = limits.CONSOLE_PAGE
@@ -101,7 +101,11 @@ async def fill(visit: PageVisit) -> None:
     rules = rules_url(key)
     kind = service.calls.kind if service else "service"
     # The advice is about the present, so errors that have ended earlier in the range do not count.
-    lately = (e for e in whole.series[0].points if e.time_ms + whole.step_ms > last_ms - _QUIET_MS)
+    lately = (
+        point
+        for point in whole.series[0].points
+        if point.time_ms + whole.step_ms > last_ms - _QUIET_MS
+    )
     is_failing = bounds.is_failing(total) and any(point.errors for point in lately)
     is_open = bounds.is_failing(total) and await _has_open_breaker(visit, key.service, window)
     kinds = [rule_kind for rule_kind in ("limit", "breaker") if may_publish(visit, key, rule_kind)]

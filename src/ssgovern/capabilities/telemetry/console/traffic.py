@@ -31,7 +31,9 @@ async def whole_traffic(visits: Sequence[PageVisit]) -> Traffic | None:
     window, step_ms = visits[0].window(_RANGE, settled=True), 0
     calls, errors = Counter[int](), Counter[int]()
     rates: dict[int, float] = {}
-    queries = {e: CallSeriesQuery(**e.scope(window)).focused(is_counting=True) for e in visits}
+    queries = {
+        visit: CallSeriesQuery(**visit.scope(window)).focused(is_counting=True) for visit in visits
+    }
     for found in await of_each(visits, lambda visit: visit.ask(queries[visit])):
         step_ms = max(step_ms, found.step_ms)
         for point in (point for series in found.series for point in series.points):

@@ -28,8 +28,8 @@ def add(site: Site) -> None:
     site.page(
         "/transactions", Page("transactions", partial(_listing, site), _filters, namespaces="one")
     )
-    one = Page("transactions_one", partial(_one, site), _names, menu="transactions")
-    site.page(_ONE, one)
+    detail_page = Page("transactions_one", partial(_one, site), _names, menu="transactions")
+    site.page(_ONE, detail_page)
     site.on("POST", f"/do{_ONE}/{{action}}", partial(_intervene, site))
     site.overview_parts["tx-stuck"] = partial(_stuck, site)
 
@@ -109,7 +109,11 @@ async def _listing(site: Site, call: ConsoleCall) -> View:
 
 async def _stuck(site: Site, call: ConsoleCall) -> OverviewPart:
     say, listed = call.renderer.say, await site.namespaces.listed(call)
-    names = tuple(e for e in listed if site.allows(call, READ, ServiceKey(e, DEFAULT_GROUP, "*")))
+    names = tuple(
+        namespace
+        for namespace in listed
+        if site.allows(call, READ, ServiceKey(namespace, DEFAULT_GROUP, "*"))
+    )
 
     async def ask() -> dict[str, int]:
         counts = {}

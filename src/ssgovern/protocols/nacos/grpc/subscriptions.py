@@ -406,7 +406,10 @@ class NacosSubscriptions:
         observed = [
             listened.copy.topic.observers for listened in self._items.get(session, {}).values()
         ]
-        observed += (self._selected[e].followed.observers for e in self._services.get(session, ()))
+        observed += (
+            self._selected[service].followed.observers
+            for service in self._services.get(session, ())
+        )
 
         def keep() -> None:
             """A topic with an observer is never evicted."""

@@ -224,6 +224,8 @@ async def subscribers(call: NacosCall) -> Response:
     page = _page(call, rows, size)
     if call.version == 3:
         names = {"groupName": named.group, "serviceName": named.key.service}
-        page = [{**e, **names, "appName": e["app"], "address": f"{e['ip']}:0"} for e in page]
+        page = [
+            {**row, **names, "appName": row["app"], "address": f"{row['ip']}:0"} for row in page
+        ]
         return call.json({**call.page_head(len(rows), size), "pageItems": page})
     return call.json({"count": len(rows), "subscribers": page})

@@ -148,7 +148,11 @@ A tool with that prefix in its address therefore finds Nacos 2, which spells `pu
 """
 _OF_USERS = (
     *(f"/nacos/v1/auth/{resource}" for resource in ("users", "roles", "permissions")),
-    *(f"/v3/auth/{e}{end}" for e in ("user", "role", "permission") for end in ("", "/list")),
+    *(
+        f"/v3/auth/{resource}{end}"
+        for resource in ("user", "role", "permission")
+        for end in ("", "/list")
+    ),
 )
 _LOG_IN = ("v1/auth/login", "v1/auth/users/login", "v3/auth/user/login")
 _SERVER_ERROR = 30000, "server error"

@@ -115,7 +115,11 @@ def state_of(
         for (rule_id, level), group in target.breakers.items()
         for key, circuit in group.opened.items()
     ]
-    shut = {(e.service, e.subject) for e in opened if e.level == "instance" and e.probe_in_s}
+    shut = {
+        (breaker.service, breaker.subject)
+        for breaker in opened
+        if breaker.level == "instance" and breaker.probe_in_s
+    }
     called = (
         CalledInstance(target.name, upstream.id, version_of(upstream.instance), is_ejected, waiting)
         for target in by_name

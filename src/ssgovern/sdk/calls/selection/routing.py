@@ -105,7 +105,7 @@ class LaneMap:
         if destination.crosses_lanes or not self.members:
             return []
         strangers = {upstream.id for upstream in chosen} - {
-            e.id for e in self.members.get(lane, ())
+            member.id for member in self.members.get(lane, ())
         }
 
         def is_asked_for(name: str, member: Upstream) -> bool:

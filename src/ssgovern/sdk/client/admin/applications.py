@@ -46,11 +46,11 @@ async def applications_of(
     )
     names = await names_at(session, unnamed, deadline)
 
-    def named(each: Subscriber) -> Subscriber:
-        if not (_is_unnamed(each) and (name := names.get(each.address))):
-            return each
-        kind = each.client_name.removesuffix(" client")
-        return replace(each, client_name=f"{name} ({kind})", is_name_guessed=True)
+    def named(subscriber: Subscriber) -> Subscriber:
+        if not (_is_unnamed(subscriber) and (name := names.get(subscriber.address))):
+            return subscriber
+        kind = subscriber.client_name.removesuffix(" client")
+        return replace(subscriber, client_name=f"{name} ({kind})", is_name_guessed=True)
 
     return replace(found, subscribers=tuple(map(named, rows)))
 

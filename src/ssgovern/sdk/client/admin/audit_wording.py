@@ -27,7 +27,11 @@ def shown_changes(entry: native_pb2.AuditEntry) -> list[native_pb2.AuditField]:
         return [*entry.changes]
     if meaning.operation == NAMED:
         return _of_record(entry)
-    return [] if meaning.is_mark else [e for e in entry.changes if e.name not in _IN_THE_SENTENCE]
+    return (
+        []
+        if meaning.is_mark
+        else [field for field in entry.changes if field.name not in _IN_THE_SENTENCE]
+    )
 
 
 def _of_record(entry: native_pb2.AuditEntry) -> list[native_pb2.AuditField]:
@@ -58,7 +62,7 @@ def changes_in_words(
             text = _PASSWORDS.get(field.after)
         name, before, after = (
             label(field.name),
-            *(value(field.name, e) for e in (field.before, field.after)),
+            *(value(field.name, text) for text in (field.before, field.after)),
         )
         if text is None and field.before and field.after:
             text = Text(

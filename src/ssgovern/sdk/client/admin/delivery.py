@@ -210,7 +210,9 @@ async def _poll(
     passed = responses.pop(_ALL_BEHIND, answer()).nodes
     error = failed.pop(_ALL_BEHIND, UnavailableError(f"node {home} has had no answer from it"))
     responses |= {node: passed[node] for node in behind if node in passed}
-    return _Answers(responses, failed | {e: error for e in behind if e not in passed}), nodes
+    return _Answers(
+        responses, failed | {node_id: error for node_id in behind if node_id not in passed}
+    ), nodes
 
 
 def _delivery(

@@ -47,7 +47,10 @@ def is_one_service(by_group: Mapping[str, GroupPresence]) -> bool:
 async def has_namesake(registry: Registry, keys: Sequence[ServiceKey]) -> bool:
     """Whether the services of one name in several groups are different services."""
     return len(keys) > 1 and not is_one_service(
-        {e.group: GroupPresence.of(await registry.get(e.service, group=e.group)) for e in keys}
+        {
+            key.group: GroupPresence.of(await registry.get(key.service, group=key.group))
+            for key in keys
+        }
     )
 
 
@@ -60,5 +63,8 @@ async def other_registrations(
         for other in listed
         if other.service == key.service and other != key
     }
-    groups = {e.group: GroupPresence.of(found) for e, found in {**others, key: own}.items()}
+    groups = {
+        service_key.group: GroupPresence.of(found)
+        for service_key, found in {**others, key: own}.items()
+    }
     return others if is_one_service(groups) else {}

@@ -350,17 +350,17 @@ def merged_sessions(answers: Sequence[native_pb2.SessionsResponse], limit: int) 
     )
 
 
-def _session_at(node: NodeId, each: native_pb2.SessionSummary) -> SessionAtNode:
+def _session_at(node: NodeId, summary: native_pb2.SessionSummary) -> SessionAtNode:
     return SessionAtNode(
         node,
-        each.client_name,
-        each.address,
-        each.connected,
-        each.connected_ms,
-        each.heard_ms,
-        each.closed_ms,
-        each.shards,
-        each.instances,
-        each.subscriptions,
-        each.is_protected,
+        summary.client_name,
+        summary.address,
+        summary.connected,
+        summary.connected_ms,
+        summary.heard_ms,
+        summary.closed_ms,
+        summary.shards,
+        summary.instances,
+        summary.subscriptions,
+        summary.is_protected,
     )

@@ -147,12 +147,12 @@ class ClientMap:
         self.is_single = len(nodes) <= 1
         return MapChange(tuple(led), tuple(changed), nodes_changed)
 
-    def _node(self, each: native_pb2.MapNode, sender: Address) -> MapNode:
+    def _node(self, node: native_pb2.MapNode, sender: Address) -> MapNode:
         try:
-            address = parse_addresses(each.address)[0] if each.address else sender
+            address = parse_addresses(node.address)[0] if node.address else sender
         except InvalidArgumentError as error:
             raise RemoteProtocolError(f"{sender} sent an invalid shard map: {error}") from None
-        return MapNode(NodeId(each.node_id), each.name, address, each.zone, each.live)
+        return MapNode(NodeId(node.node_id), node.name, address, node.zone, node.live)
 
     # --- queries ---------------------------------------------------------------------------
 
@@ -185,10 +185,10 @@ def mask_of(shards: list[ShardId]) -> bytes:
     return mask.to_bytes(SHARDS // 8, "little")
 
 
-def _row(each: native_pb2.MapRow) -> ShardRoute:
+def _row(row: native_pb2.MapRow) -> ShardRoute:
     return ShardRoute(
-        each.epoch,
-        NodeId(each.primary),
-        tuple(map(NodeId, each.holders)),
-        tuple(map(NodeId, each.in_sync)),
+        row.epoch,
+        NodeId(row.primary),
+        tuple(map(NodeId, row.holders)),
+        tuple(map(NodeId, row.in_sync)),
     )

@@ -63,4 +63,6 @@ def grace_period_s() -> float:
         return _KUBERNETES_S
     # `docker stop` signals the container's first process, which leads its session.
     is_main = hasattr(os, "getsid") and os.getsid(0) == 1
-    return _DOCKER_S if is_main and any(Path(e).exists() for e in _CONTAINER_MARKS) else math.inf
+    return (
+        _DOCKER_S if is_main and any(Path(mark).exists() for mark in _CONTAINER_MARKS) else math.inf
+    )

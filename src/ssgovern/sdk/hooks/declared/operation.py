@@ -102,9 +102,9 @@ class DeclaredOperation:
             for element in _each(values[name])
         ]
         headers = {
-            key: ", ".join(map(as_text, each)).encode()
+            key: ", ".join(map(as_text, parts)).encode()
             for name, key in self._headers.items()
-            if (each := _each(values[name]))
+            if (parts := _each(values[name]))
         }
         content = None if self._body is None else values[self._body]
         if isinstance(content, bytes):

@@ -91,7 +91,10 @@ def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[st
         POLLER,
         *(feature for feature in plain if feature in stated),
         *(roles.serving_at(serves, match[1], int(match[2])) for match in places),
-        *(f"{e[1]}:{e[2] if e[2] == _UNNAMED else roles.checksum(e[2])}" for e in named),
+        *(
+            f"{match[1]}:{match[2] if match[2] == _UNNAMED else roles.checksum(match[2])}"
+            for match in named
+        ),
         *filter(_POLLER_DETAIL.fullmatch, stated),
     )
 
@@ -99,7 +102,9 @@ def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[st
 def bypassing_clients(reported: Collection[str], service: str) -> list[str]:
     """Return the clients with which a starter calls a service beside its guard, or Sentinel's."""
     pairs = (value.partition(":") for value in values_of("beside", reported))
-    found = (e for e, _, name in pairs if name in (_UNNAMED, roles.checksum(service)))
+    found = (
+        service_key for service_key, _, name in pairs if name in (_UNNAMED, roles.checksum(service))
+    )
     return sorted({client for entry in found for client in entry.split("+")})
 
 

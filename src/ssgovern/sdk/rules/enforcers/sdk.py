@@ -70,7 +70,7 @@ def features_of(document: RuleDocument) -> set[str]:
     ):
         used = used_fields(rule)
         features |= {
-            k for k, path in _NEWER_FIELDS.items() if any(e.startswith(path) for e in used)
+            k for k, path in _NEWER_FIELDS.items() if any(field.startswith(path) for field in used)
         }
         features.add(document.kind)
         if used.get("limit.concurrency") == 0:

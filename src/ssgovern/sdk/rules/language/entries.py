@@ -196,7 +196,9 @@ def _or_decoded(patterns: Patterns) -> Patterns:
     def decoded(pattern: str) -> str:
         if pattern[:1] == "~":
             return _IN_EXPRESSION.sub(
-                lambda e: f"(?:{re.escape(_decoded(e[0].lstrip(_ESCAPE)))})" if e[1] else e[0],
+                lambda match: (
+                    f"(?:{re.escape(_decoded(match[0].lstrip(_ESCAPE)))})" if match[1] else match[0]
+                ),
                 pattern,
             )
         if pattern[:1] == "!" or _decoded(pattern) == pattern:
@@ -283,7 +285,10 @@ def lookalikes(match: Match) -> Match:
     These have another letter case, needless percent-encoding, or slashes or spaces at the end.
     Servers also handle HEAD as GET.
     """
-    paths = tuple(e if e[:1] == "!" else f"~(?i:{_loosely(e)})(?:/|%20)*" for e in match.path)
+    paths = tuple(
+        pattern if pattern[:1] == "!" else f"~(?i:{_loosely(pattern)})(?:/|%20)*"
+        for pattern in match.path
+    )
     methods = (*match.method, *["HEAD"] * ("GET" in match.method))
     # gRPC's servers do not look at the content type as closely as `rpc` does.
     if match.rpc and not paths and all(pattern[:1] not in "!~" for pattern in match.rpc):

@@ -168,7 +168,9 @@ def is_literal(pattern: str) -> bool:
 
 def is_template(path: str) -> bool:
     """Whether a pattern of paths has a `{name}` or a `{name:path}`."""
-    return path.removeprefix("!")[:1] != "~" and any(e != "*" for e in WILDCARD.findall(path))
+    return path.removeprefix("!")[:1] != "~" and any(
+        wildcard != "*" for wildcard in WILDCARD.findall(path)
+    )
 
 
 def spans_segments(wildcard: str) -> bool:

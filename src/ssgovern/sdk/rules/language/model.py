@@ -550,8 +550,11 @@ class EntryRule(Rule):
     @property
     def branches(self) -> tuple[EntryRule, ...]:
         """For each side, the entry that forwards only there. Without sides, the entry itself."""
-        each = (replace(self, sides=(), forward=e.forward, address=e.address) for e in self.sides)
-        return tuple(each) or (self,)
+        branches = (
+            replace(self, sides=(), forward=side.forward, address=side.address)
+            for side in self.sides
+        )
+        return tuple(branches) or (self,)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -45,7 +45,7 @@ def query_names(name: str) -> list[str]:
     # Forms encode `~`, and JavaScript's encodeURIComponent leaves the second group.
     found = [quote(name, safe) for safe in ("", "!'()*", "*", kept)]
     found += [spelling.replace("~", "%7E") for spelling in found]
-    found += [re.sub("%..", lambda e: e[0].lower(), spelling) for spelling in found]
+    found += [re.sub("%..", lambda match: match[0].lower(), spelling) for spelling in found]
     return list(dict.fromkeys([*found, *(spelling.replace("%20", "+") for spelling in found)]))
 
 
@@ -147,7 +147,8 @@ class _Writer(NamedTuple):
                 _, added, removed, nodes = argument
                 return f"(?:{self._sequence(nodes, (flags | added) & ~removed, edges)})"
             case "BRANCH":
-                return f"(?:{'|'.join(self._sequence(e, flags, edges) for e in argument[1])})"
+                branches = (self._sequence(branch, flags, edges) for branch in argument[1])
+                return f"(?:{'|'.join(branches)})"
             case "MAX_REPEAT" | "MIN_REPEAT":
                 least, most, nodes = argument
                 bound = "" if most == _parser.MAXREPEAT else most
@@ -160,7 +161,9 @@ class _Writer(NamedTuple):
         fits = _test_of(node, flags)
         yield self.spell(filter(fits, range(0x80)))
         members = node[1] if node[0].name == "IN" else [node]
-        named = [n for _, e in members for n in (e if isinstance(e, tuple) else [e])]
+        named = [
+            n for _, member in members for n in (member if isinstance(member, tuple) else [member])
+        ]
         borders = (n + i for n in named if type(n) is int and n >= 0x80 for i in (0, 1))
         steps = sorted({*LENGTH_STEPS, *borders})
         spans = [(low, end - 1) for low, end in pairwise(steps) if fits(low)]
@@ -187,7 +190,11 @@ WELL_FORMED_QUERY = "[^?]*(?:\\?(?:{})*)?".format(
         "".join(_in_query(range(low, high + 1)) for low, high in ranges)
         for ranges in (
             [(0, 0x7F)],
-            *(e for low, end in pairwise(LENGTH_STEPS) for e in byte_ranges(low, end - 1)),
+            *(
+                byte_range
+                for low, end in pairwise(LENGTH_STEPS)
+                for byte_range in byte_ranges(low, end - 1)
+            ),
         )
     )
 )

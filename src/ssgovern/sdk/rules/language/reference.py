@@ -255,6 +255,8 @@ def _way(
     )
     if route.otherwise == "fail":
         return RouteBranch(
-            share=share, to=portion.to, instances=tuple(e for e in chosen if e.available)
+            share=share,
+            to=portion.to,
+            instances=tuple(instance for instance in chosen if instance.available),
         )
     return RouteBranch(share=share, to=portion.to, instances=chosen or scope, is_widened=not chosen)

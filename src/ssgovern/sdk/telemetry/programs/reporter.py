@@ -152,7 +152,9 @@ class ProgramReporter:
             return
         self._pid = pid
         self._thread.start()
-        tasks = [asyncio.create_task(e.run(self._registry)) for e in (self._finder, self._feed)]
+        tasks = [
+            asyncio.create_task(worker.run(self._registry)) for worker in (self._finder, self._feed)
+        ]
         try:
             yield
             # The last words of a program that fails at once need a collector too.

@@ -96,7 +96,9 @@ class DubboInterfaces:
 
     def _on_interface(self, key: ServiceKey, upserted: list[model_pb2.Instance]) -> None:
         known = self._applications.setdefault(key, set())
-        for application in sorted({e.metadata.get("application", "") for e in upserted} - known):
+        for application in sorted(
+            {instance.metadata.get("application", "") for instance in upserted} - known
+        ):
             known.add(application)
             if application in self._overrides:
                 # A protocol may have listed the interface from another copy before this one had it.
@@ -120,7 +122,14 @@ class DubboInterfaces:
 
     def _announce(self, key: ServiceKey, application: str) -> None:
         listed = self.topic.copy_of(key).messages()
-        self._on_change(key, [e for e in listed if e.metadata.get("application") == application])
+        self._on_change(
+            key,
+            [
+                instance
+                for instance in listed
+                if instance.metadata.get("application") == application
+            ],
+        )
 
 
 def _override_of(instance: model_pb2.Instance) -> _Override | None:

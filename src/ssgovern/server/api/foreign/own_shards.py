@@ -29,8 +29,13 @@ def own_topics(
         keys = [target]
     else:
         return None
-    requests = {e: native_pb2.GetRequest(service=key_to_wire(e), replica_too=True) for e in keys}
-    return {key: decode(raw_pb2.RawGetResponse, registry.get(e)) for key, e in requests.items()}
+    requests = {
+        key: native_pb2.GetRequest(service=key_to_wire(key), replica_too=True) for key in keys
+    }
+    return {
+        key: decode(raw_pb2.RawGetResponse, registry.get(request))
+        for key, request in requests.items()
+    }
 
 
 async def service_names(
@@ -40,7 +45,8 @@ async def service_names(
     if not backend.serving_status.is_alone:
         session = await backend.cluster_client.session()
         return [
-            e.key for e in await list_services(session, namespace, group, "", timeout_ms / 1000.0)
+            service.key
+            for service in await list_services(session, namespace, group, "", timeout_ms / 1000.0)
         ]
     if not _holds_all(backend.registry):
         raise backend.serving_status.error()

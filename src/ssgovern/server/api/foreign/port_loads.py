@@ -45,7 +45,11 @@ _TOLERATED_SHARE = 1.1
 def surplus(protocol: str, own: PortLoad, others: Sequence[PortLoad]) -> int:
     """Return how many connections a node should move for balance. `others` are the ready nodes."""
     # Clients that lack a node's address would be passed back and forth among the other nodes.
-    others = [e for e in others if e.connections[protocol] or e.ready_ms < limits.UNUSED_AFTER_MS]
+    others = [
+        load
+        for load in others
+        if load.connections[protocol] or load.ready_ms < limits.UNUSED_AFTER_MS
+    ]
     loads = [own, *others]
     if not own.ready_ms or any(load.is_overloaded for load in loads):
         return 0

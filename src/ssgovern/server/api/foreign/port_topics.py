@@ -252,7 +252,9 @@ class PortTopics[M: Message]:
     def ports_of(self, key: ServiceKey) -> list[str]:
         """Return the ports whose clients have recently read or follow a topic."""
         found = self._topics.entries.get(key), self._groups.entries.get(_group_of(key))
-        readers = [e.readers.get(name, {}) for e in found if e for name in ("", key.service)]
+        readers = [
+            topic.readers.get(name, {}) for topic in found if topic for name in ("", key.service)
+        ]
         return sorted({port for ports in readers for port in ports} - {""})
 
     def note_reader(self, topic: CachedTopic[M], name: str = "") -> None:

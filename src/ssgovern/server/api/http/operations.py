@@ -159,7 +159,7 @@ def _with_right(operation: Operation) -> Operation:
 
 _OF_CAPABILITIES = (
     operation
-    for _, table in with_component(NodeComponents, lambda e: e.http)
+    for _, table in with_component(NodeComponents, lambda components: components.http)
     for operation in table
 )
 OPERATIONS = tuple(map(_with_right, (*_OF_CAPABILITIES, *_OF_NODES)))

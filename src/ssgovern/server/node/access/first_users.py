@@ -131,7 +131,11 @@ def _with_app_user(state: AccessState, settings: AccessConfig, runtime: Runtime)
 
 
 def _former_app_users(state: AccessState, settings: AccessConfig) -> list[User]:
-    return [e for e in state.users.values() if _is_app_user(e) and e.name != settings.app_user]
+    return [
+        user
+        for user in state.users.values()
+        if _is_app_user(user) and user.name != settings.app_user
+    ]
 
 
 def _is_app_user(user: User) -> bool:

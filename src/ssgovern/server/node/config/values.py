@@ -224,18 +224,18 @@ def advertise(text: str) -> str:
 
 def secret(text: str) -> str:
     """Check the cluster secret, or both secrets during a rotation."""
-    each = dict.fromkeys(text.split())
-    if text and not (0 < len(each) <= SECRETS_MAX and all(map(_SECRET.fullmatch, each))):
+    words = dict.fromkeys(text.split())
+    if text and not (0 < len(words) <= SECRETS_MAX and all(map(_SECRET.fullmatch, words))):
         raise ValueError
-    return " ".join(each)
+    return " ".join(words)
 
 
 def admin_tokens(text: str) -> str:
     """Check ids and hashes of tokens."""
-    each = [part.strip().lower() for part in bare(text).split(",")] if text else []
-    if not all(map(_ADMIN_TOKEN.fullmatch, each)):
+    names = [part.strip().lower() for part in bare(text).split(",")] if text else []
+    if not all(map(_ADMIN_TOKEN.fullmatch, names)):
         raise ValueError
-    return ",".join(each)
+    return ",".join(names)
 
 
 def acks(text: str) -> str:

@@ -128,7 +128,11 @@ class HealthMonitor:
         findings += [rejected[node] for node in absent if node in rejected]
         # A node that has given up its roles is not live, and only that node knows why.
         links = (link for report in reports if report.node_id == me for link in report.facts.links)
-        away = [NodeId(e.node_id) for e in links if not e.failure and e.node_id not in before]
+        away = [
+            NodeId(link.node_id)
+            for link in links
+            if not link.failure and link.node_id not in before
+        ]
         cluster, ask = self._own.cluster, partial(self._report, pb.HealthRequest(), me)
         running = [node for node in away if cluster is not None and cluster.links.is_open(node)]
         withdrawn, _ = split_errors(await ask_nodes(running, ask))

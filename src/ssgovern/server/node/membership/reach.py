@@ -46,9 +46,9 @@ def is_at_fault(
     """
     group = list(reached)
 
-    def failures(one: NodeId) -> int:
-        others = (other for other in group if other != one)
-        return sum(other not in reached[one] or one not in reached[other] for other in others)
+    def failures(node: NodeId) -> int:
+        others = (other for other in group if other != node)
+        return sum(other not in reached[node] or node not in reached[other] for other in others)
 
     while group and failures(worst := max(group, key=failures)):
         group.remove(worst)

@@ -39,7 +39,9 @@ INSERT INTO config_info_beta (data_id, group_id, content) VALUES ('orders','DEFA
 
 def contents(raw: bytes) -> dict[str, str]:
     dump = Dump(io.BytesIO(raw), "", "")
-    return {e.name: e.content.decode() for e in map(dump.unpack, dump.listing.items) if e}
+    return {
+        item.name: item.content.decode() for item in map(dump.unpack, dump.listing.items) if item
+    }
 
 
 def test_a_dump_is_imported_by_namespace(

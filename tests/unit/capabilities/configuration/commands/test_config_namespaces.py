@@ -132,6 +132,9 @@ def test_an_import_goes_where_nacos_clients_look(
             await command("import", zipped(tmp_path, both | {"default/a.txt": "c"}), "--for-nacos")
         await command("import", zipped(tmp_path, both))
         assert "the two groups become one" in capsys.readouterr().err
-        assert [e.name for e in await configuration.items(group="default")] == ["a.txt", "b.txt"]
+        assert [item.name for item in await configuration.items(group="default")] == [
+            "a.txt",
+            "b.txt",
+        ]
 
     with_commands(body)

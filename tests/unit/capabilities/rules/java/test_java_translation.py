@@ -214,9 +214,12 @@ def test_a_rule_named_as_a_feign_method_gets_that_resource() -> None:
     rules = f"{named(one, method)}, {named(other, method, 'app')}, {{{BREAKER}}}"
     documents = document("breaker", rules), document("limit", named(one, "at: caller, rate: 5/s"))
     assert not left_out(documents, 0.0)
-    assert [e["resource"] for e in shown("web-degrade-rules", *documents)] == [one, "orders"]
-    assert [e["resource"] for e in shown("app-degrade-rules", *documents)] == [other, "orders"]
-    assert [e["resource"] for e in shown("web-flow-rules", *documents)] == [one]
+    assert [rule["resource"] for rule in shown("web-degrade-rules", *documents)] == [one, "orders"]
+    assert [rule["resource"] for rule in shown("app-degrade-rules", *documents)] == [
+        other,
+        "orders",
+    ]
+    assert [rule["resource"] for rule in shown("web-flow-rules", *documents)] == [one]
     assert left_out([document("breaker", named(one, method), "carts")], 0.0)
 
 

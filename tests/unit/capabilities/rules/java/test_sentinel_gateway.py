@@ -46,7 +46,9 @@ def test_a_callers_limit_applies_to_the_route_of_the_named_gateway() -> None:
     assert (flow["resource"], flow["resourceMode"], flow["count"]) == ("orders", 0, 2)
     assert shown("other-gw-flow", *documents) is shown("edge-gw-api-group", *documents) is None
     assert any("APPLICATION-gw-flow" in note for note in found.notes)
-    assert any("GATEWAY-gw-flow, to the route id orders" in e for e in java_notes(documents, 0))
+    assert any(
+        "GATEWAY-gw-flow, to the route id orders" in note for note in java_notes(documents, 0)
+    )
 
 
 @pytest.mark.parametrize("pattern", ["/a", "/a/*", "*.js", "/a/{id}/b", "/a/{x:path}", "~/a/\\d+"])

@@ -26,7 +26,7 @@ def _change(service: str, minutes: int, **fields: Any) -> SystemChange:
 def test_only_enough_failures_make_a_callee_a_suspect() -> None:
     """A chain is followed to its end. A stray failure, or another caller's, starts none."""
     figures = dict.fromkeys(
-        ("rate", *(f"{e}_ms" for e in ("mean", "p50", "p90", "p95", "p99", "max"))), 0
+        ("rate", *(f"{stat}_ms" for stat in ("mean", "p50", "p90", "p95", "p99", "max"))), 0
     )
     edges = [
         {"caller": a, "callee": b, "calls": calls, "errors": errors, "side": "caller", "layers": []}
@@ -40,7 +40,7 @@ def test_only_enough_failures_make_a_callee_a_suspect() -> None:
     ]
     jobs = {**figures, "service": "jobs", "calls": 3_600, "errors": 1_200, "reports": True}
     answer = {"since_ms": 0, "until_ms": 1, "missing": [], "services": [jobs]}
-    graph = CallGraph.model_validate({**answer, "edges": [{**figures, **e} for e in edges]})
+    graph = CallGraph.model_validate({**answer, "edges": [{**figures, **edge} for edge in edges]})
     assert ranking.failing_callees(graph, "jobs") == {"pay", "bank"}
     assert ranking.bystanders(graph, "jobs") == {"mail"}
 

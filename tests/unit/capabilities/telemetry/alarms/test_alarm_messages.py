@@ -237,8 +237,10 @@ def test_a_webhook_gets_notices_apart_from_events() -> None:
     )
     draft = draft_of("webhook", [EXPLAINED, notice], language="zh")
     document = json.loads(receiver_types.request_for(draft).body)
-    assert [(e["id"], e["url"]) for e in document["events"]] == [(7, PAGE)]
-    assert [(e["title"], e["url"]) for e in document["notices"]] == [("完成", f"{CONSOLE}/r")]
+    assert [(event["id"], event["url"]) for event in document["events"]] == [(7, PAGE)]
+    assert [(notice["title"], notice["url"]) for notice in document["notices"]] == [
+        ("完成", f"{CONSOLE}/r")
+    ]
     assert document["text"].endswith(f"[ss-govern] 完成\n{CONSOLE}/r")
 
 

@@ -111,7 +111,9 @@ def test_a_dead_node_is_one_message_that_names_it() -> None:
     below = found("copies-missing", "degraded", shards="9 shards are", n=9, copies=3)
     closed = found("unreachable.away", "warning", [3], "connection refused")
     faults = [finding for finding in for_people([away, below, closed]) if finding.level != "advice"]
-    assert [(e.problem, e.detail) for e in faults] == [("node 3 is away", "connection refused")]
+    assert [(finding.problem, finding.detail) for finding in faults] == [
+        ("node 3 is away", "connection refused")
+    ]
     with_cause = replace(closed, cause="secret")
     assert with_cause in for_people([away, with_cause])
 

@@ -139,7 +139,9 @@ def test_each_line_is_decoded_by_itself() -> None:
 )
 def test_levels_are_read_in_their_usual_spellings(level: int, lines: list[str]) -> None:
     """The first level that a line names counts, and ordinary words are no level."""
-    assert [line_of(LogEntry(e, NOW_S), NOW_S, {}).level for e in lines] == [level] * len(lines)
+    assert [line_of(LogEntry(line, NOW_S), NOW_S, {}).level for line in lines] == [level] * len(
+        lines
+    )
 
 
 def test_json_lines_give_their_fields() -> None:
@@ -174,7 +176,9 @@ class Folder:
 
     def read(self) -> str:
         self.files.scan(0)
-        return "".join(b"".join(iter(e.read, b"")).decode() for e in self.files.followed.values())
+        return "".join(
+            b"".join(iter(file.read, b"")).decode() for file in self.files.followed.values()
+        )
 
 
 @pytest.fixture(params=["app.log", "*"])

@@ -186,7 +186,9 @@ def test_the_copy_outgrows_one_session(tmp_path: Path, monkeypatch: pytest.Monke
     async def body(served: Served) -> None:
         cache = PortTopics(served.node.topics, ServiceCopy, RealRuntime().wall_ms)
         keys = [ServiceKey("default", "default", name) for name in "abcde"]
-        topics = await asyncio.gather(*(cache.for_port(e.service).follow(e) for e in keys))
+        topics = await asyncio.gather(
+            *(cache.for_port(service_key.service).follow(service_key) for service_key in keys)
+        )
         for key, topic in zip(keys, topics, strict=True):
             await served.registry.register(key.service, host="127.0.0.2", port=1)
             while topic.copy_of(key).is_empty:

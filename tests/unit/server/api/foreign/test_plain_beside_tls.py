@@ -68,7 +68,9 @@ def test_a_plain_login_is_listed_although_the_connection_has_tls(tmp_path: Path)
                 async with connected(port, token=ticket, credentials=secure) as client:
                     await client.register("orders", 8080)
                     groups = (await list_clients(served.node.cluster_client, 30.0)).groups
-                assert [(e.version, e.weaknesses) for e in groups if e.weaknesses] == expected
+                assert [
+                    (group.version, group.weaknesses) for group in groups if group.weaknesses
+                ] == expected
 
     with_nacos(tmp_path, body, {**GUARDED, **_tls(papers, "nacos")})
 

@@ -241,7 +241,9 @@ def test_a_callers_change_is_signed_audited_and_read_back(tmp_path: Path) -> Non
         await served.registry.configuration.publish("orders", "old", secret=True)
         token = await token_with(served, "app", "orders", "config-read", "config-publish")
         async with protocol(served) as context:
-            caller, admin = (context.callers.by_token(e, "10.0.0.1") for e in (token, ADMIN.text))
+            caller, admin = (
+                context.callers.by_token(text, "10.0.0.1") for text in (token, ADMIN.text)
+            )
             items, cached = ItemsFor.client(context, caller), CachedItems(context)
             with pytest.raises(PermissionDeniedError, match="config-read-secret"):
                 await cached.read(caller, ORDERS, ANYBODY)

@@ -111,9 +111,15 @@ class ClientSurvey:
             ]
             for rows in await for_each(polling, partial(_rows, server, NacosRoute.SUBSCRIBED)):
                 for row in rows[:1]:
-                    it = object_in(row.get("subscriberInfo"), "subscriber")
-                    address = text_in(it.get("addr") or it.get("address")).rpartition(":")[0]
-                    self._add(it.get("app") or it.get("appName"), it.get("agent"), address)
+                    subscriber = object_in(row.get("subscriberInfo"), "subscriber")
+                    address = text_in(
+                        subscriber.get("addr") or subscriber.get("address")
+                    ).rpartition(":")[0]
+                    self._add(
+                        subscriber.get("app") or subscriber.get("appName"),
+                        subscriber.get("agent"),
+                        address,
+                    )
 
     async def _listeners(self) -> None:
         items, servers = self._nacos.items, [server.client for server in self._nacos.servers]

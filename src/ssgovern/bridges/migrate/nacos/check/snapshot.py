@@ -222,7 +222,8 @@ async def _served_hosts(server: OldNacosClient, service: NacosService) -> set[tu
             or instance.metadata.get("zone", instance.zone) == instance.zone
         )
         queries = [
-            queries[0] | {"clusterName": zone or "DEFAULT"} for zone in {e.zone for e in kept}
+            queries[0] | {"clusterName": zone or "DEFAULT"}
+            for zone in {instance.zone for instance in kept}
         ]
     for query in queries:
         listed = await server.get(NacosRoute.SERVED_INSTANCES, query)
@@ -236,14 +237,14 @@ async def _answer_differences(nacos: NacosSnapshot, port: OldNacosClient) -> lis
     old, services = nacos.servers[0]
     ours = replace(port, api=old.api)
 
-    async def compare(it: NacosService | NacosKey) -> Observation | None:
-        kind, key = ("item", it) if isinstance(it, NacosKey) else ("list", it.key)
+    async def compare(subject: NacosService | NacosKey) -> Observation | None:
+        kind, key = ("item", subject) if isinstance(subject, NacosKey) else ("list", subject.key)
         problem = f"our Nacos port answers with another {kind}"
         try:
-            if isinstance(it, NacosKey):
-                is_equal = await _serves(ours, it, nacos.items[it])
+            if isinstance(subject, NacosKey):
+                is_equal = await _serves(ours, subject, nacos.items[subject])
             else:
-                is_equal = await _served_hosts(old, it) == await _served_hosts(ours, it)
+                is_equal = await _served_hosts(old, subject) == await _served_hosts(ours, subject)
         except OldRegistryError as error:
             is_equal, problem = False, str(error)
         texts = problem, "check nacos.namespace, the user's rights and the other differences"

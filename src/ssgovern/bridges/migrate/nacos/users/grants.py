@@ -55,7 +55,10 @@ def merged(grants: Iterable[Grant]) -> list[Grant]:
     actions: dict[tuple[str, str], set[str]] = {}
     for grant in grants:
         actions.setdefault((grant.namespace, grant.service), set()).update(grant.actions)
-    return [Grant(*key, tuple(e for e in _ALL if e in actions[key])) for key in sorted(actions)]
+    return [
+        Grant(*key, tuple(action for action in _ALL if action in actions[key]))
+        for key in sorted(actions)
+    ]
 
 
 def _patterns(pattern: str, theirs: str, ours: str) -> list[str]:

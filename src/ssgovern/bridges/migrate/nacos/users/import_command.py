@@ -192,7 +192,8 @@ async def _store(
     for role, step in plan.roles:
         if step != "keep":
             await access.set_role(
-                role.name, [(e.namespace, e.service, e.actions) for e in role.grants]
+                role.name,
+                [(grant.namespace, grant.service, grant.actions) for grant in role.grants],
             )
     hashes = {access_user.name: access_user.password_hash for access_user in ours.users}
     changed = [planned_user for planned_user in plan.users if planned_user.step != "keep"]
@@ -213,9 +214,10 @@ def _about_tokens(key: TokenKey | None, accounts: NacosAccounts, now_ms: int) ->
 def _report(plan: ImportPlan, about_tokens: str, target: Target, *, is_dry: bool) -> None:
     if target.json:
         roles = [
-            {"name": e.name, "grants": grants_text(e.grants), "step": s} for e, s in plan.roles
+            {"name": role.name, "grants": grants_text(role.grants), "step": s}
+            for role, s in plan.roles
         ]
-        users = [{"name": e.name, "roles": e.roles, "step": e.step} for e in plan.users]
+        users = [{"name": user.name, "roles": user.roles, "step": user.step} for user in plan.users]
         remarks = [remark._asdict() for remark in plan.remarks]
         print_json(
             {
@@ -228,13 +230,21 @@ def _report(plan: ImportPlan, about_tokens: str, target: Target, *, is_dry: bool
         )
         return
     _print_some(
-        [f"{s} role {e.name}: {grants_text(e.grants)}" for e, s in plan.roles if s != "keep"]
+        [
+            f"{s} role {role.name}: {grants_text(role.grants)}"
+            for role, s in plan.roles
+            if s != "keep"
+        ]
     )
     changed = [user for user in plan.users if user.step != "keep"]
-    _print_some([f"{e.step} user {e.name}: {', '.join(e.roles) or 'no roles'}" for e in changed])
+    _print_some(
+        [f"{user.step} user {user.name}: {', '.join(user.roles) or 'no roles'}" for user in changed]
+    )
     for word, is_refusal in (("note", False), ("refused", True)):
         some = [remark for remark in plan.remarks if remark.is_refusal == is_refusal]
-        _print_some([f"{word}: {e.subject} {e.text}; {e.remedy}." for e in some])
+        _print_some(
+            [f"{word}: {remark.subject} {remark.text}; {remark.remedy}." for remark in some]
+        )
     steps = Counter(user.step for user in plan.users)
     click.echo(
         f"{'Would import' if is_dry else 'Imported'} {counted(len(plan.users), 'user')}:"

@@ -123,13 +123,15 @@ class _Planner:
 
     def add_user(self, name: str) -> None:
         subject, before = f"user {name}", self._state.users.get(name)
-        if before is not None and any(e.startswith(CONVERTED_ROLES) for e in before.roles):
+        if before is not None and any(role.startswith(CONVERTED_ROLES) for role in before.roles):
             self.note(subject, "was converted, and no longer follows Nacos", "change it here")
             return
         if obstacle := self._obstacle(name, before):
             self.refuse(subject, *obstacle)
             return
-        roles = [e for e in (before.roles if before else ()) if not e.startswith(ROLES_OF_NACOS)]
+        roles = [
+            role for role in (before.roles if before else ()) if not role.startswith(ROLES_OF_NACOS)
+        ]
         roles += [grant for role in self._roles_of[name] for grant in self._translated(role)]
         if len(roles) > (most := limits.ACCESS_ROLES_EACH_MAX):
             text = f"is left out, because it would have {len(roles)} roles"
@@ -193,7 +195,11 @@ class _Planner:
             )
             return [OF_ADMIN]
         grants = []
-        for permission in (e for e in self._accounts.permissions if e.role == role):
+        for permission in (
+            nacos_permission
+            for nacos_permission in self._accounts.permissions
+            if nacos_permission.role == role
+        ):
             grants += (some := grants_of(permission, self._public))
             if not some:
                 self.refuse(

@@ -72,7 +72,7 @@ def choose_key(choice: KeyChoice, now_ms: int) -> TokenKey | None:
     key = stored if stored is not None and stored.secret == secret else TokenKey(secret)
     if key.issuing_until_ms != NEVER_MS:
         return key
-    lives_s = [int(each) for name in _LIFE_NAMES if (each := _value(name, text)).isdecimal()]
+    lives_s = [int(life) for name in _LIFE_NAMES if (life := _value(name, text)).isdecimal()]
     if claim := key.claim_in(sample):
         # Rounded up to whole hours, so that a repeated import finds nothing to change.
         lives_s.append(-((now_ms + 60_000 - claim.until_ms) // 3_600_000) * 3_600)

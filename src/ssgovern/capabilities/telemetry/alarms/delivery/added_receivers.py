@@ -54,7 +54,11 @@ def _checked(tables: Mapping[str, Mapping[Any, str]]) -> bytes:
 
     lines = ["# The console writes this file. Define your own in telemetry.receivers_file."]
     for name, table in tables.items():
-        lines += ["", f"[{quoted(name)}]", *(f"{key} = {quoted(e)}" for key, e in table.items())]
+        lines += [
+            "",
+            f"[{quoted(name)}]",
+            *(f"{key} = {quoted(value)}" for key, value in table.items()),
+        ]
     content = "\n".join([*lines, ""]).encode(errors="replace")
     try:
         problems = parse_receivers(content).problems

@@ -68,8 +68,12 @@ def _webhook(draft: MessageDraft) -> ReceiverRequest:
     body = _json(
         {
             "text": "\n".join(draft.paragraphs()),
-            "events": [document_of(draft, e) for e in entries if isinstance(e, AlarmEvent)],
-            "notices": [document_of(draft, e) for e in entries if isinstance(e, QueuedNotice)],
+            "events": [
+                document_of(draft, entry) for entry in entries if isinstance(entry, AlarmEvent)
+            ],
+            "notices": [
+                document_of(draft, entry) for entry in entries if isinstance(entry, QueuedNotice)
+            ],
         }
     )
     if secret := draft.receiver.secret:

@@ -72,7 +72,9 @@ class FindingAnnouncer:
         known = self.sender.receivers()
         names = [*_asking(known), *known.heartbeats]
         failing = self._failures if self._is_controller() else {}
-        failures = [AlarmSentence.OF_RECEIVER(e, failing[e]) for e in names if e in failing]
+        failures = [
+            AlarmSentence.OF_RECEIVER(name, failing[name]) for name in names if name in failing
+        ]
         return NoticeFacts(
             receivers=names,
             problems=[*known.problems, *failures],

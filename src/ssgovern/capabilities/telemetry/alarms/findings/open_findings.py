@@ -125,7 +125,11 @@ class FindingWatch:
             if key not in told or LEVELS.index(finding.level) < LEVELS.index(told[key].level)
         ]
         begun.sort(key=lambda finding: LEVELS.index(finding.level))
-        ended = [e for key, e in told.items() if key not in self._open and not self._goes_on(e)]
+        ended = [
+            finding
+            for key, finding in told.items()
+            if key not in self._open and not self._goes_on(finding)
+        ]
         return [
             *(
                 _notice(finding, "firing", self._details.get(finding.key, ""), wall_ms)

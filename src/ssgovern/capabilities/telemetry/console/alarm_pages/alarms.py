@@ -58,17 +58,22 @@ async def _fill(visit: PageVisit) -> None:
     # An idle service is no news, so it is only counted beside its rule.
     listed = [alarm for alarm in found.alarms if alarm.is_open or alarm.phase != "no-data"]
     wanted = visit.address.text("q").casefold()
-    listed = [e for e in listed if wanted in f"{e.service} {e.name} {e.subject}".casefold()]
+    listed = [
+        alarm
+        for alarm in listed
+        if wanted in f"{alarm.service} {alarm.name} {alarm.subject}".casefold()
+    ]
     own = {(rule.service, rule.name) for rule in found.rules}
     states = Counter(
-        (e.service if (e.service, e.name) in own else EVERY, e.name, e.phase) for e in found.alarms
+        (alarm.service if (alarm.service, alarm.name) in own else EVERY, alarm.name, alarm.phase)
+        for alarm in found.alarms
     )
     of_receivers = {
         AlarmSentence.OF_RECEIVER(name, error) for name, error in found.failures.items()
     }
     problems = [problem for problem in found.problems if problem not in of_receivers]
     rules = [rule for rule in found.rules if wanted in f"{rule.service} {rule.name}".casefold()]
-    rules.sort(key=lambda e: (not states[e.service, e.name, "firing"], not e.problem))
+    rules.sort(key=lambda rule: (not states[rule.service, rule.name, "firing"], not rule.problem))
     rows = await visit.rendered("alarm_rows", listed[:most], words, may_silence)
     visit.show("problems", "alarm_problems", problems, words)
     visit.show("alarms", "alarm_table", found, rows, max(0, len(listed) - most))
@@ -123,9 +128,9 @@ class _AlarmActions:
         note_changed(call.scope, [(f"{added.service} {added.name}", "", given["for"])])
         known = await self._known(call, namespace)
         unknown = [
-            e
-            for e, of in zip((added.service, added.name), known, strict=True)
-            if e not in (EVERY, *of)
+            name
+            for name, of in zip((added.service, added.name), known, strict=True)
+            if name not in (EVERY, *of)
         ]
         if unknown:
             warning = call.renderer.say(

@@ -75,7 +75,11 @@ async def _fill(visit: PageVisit) -> None:
     present = next(
         (shown_alarm for shown_alarm in found.alarms if shown_alarm.key == named.key), None
     )
-    rules = [e for e in found.rules if e.name == named.name and e.service in (named.service, EVERY)]
+    rules = [
+        watched_rule
+        for watched_rule in found.rules
+        if watched_rule.name == named.name and watched_rule.service in (named.service, EVERY)
+    ]
     rule = max(rules, key=lambda watched_rule: watched_rule.service != EVERY, default=None)
     alarm = present or (events[0] if events else named)
     may_silence = may(visit.site, visit.call, SILENCING)
@@ -83,7 +87,7 @@ async def _fill(visit: PageVisit) -> None:
     shown = bodies.AlarmHistory(events=events[:_EVENTS_SHOWN], more=len(events) > _EVENTS_SHOWN)
     visit.show("history", "alarm_history", shown, words)
     visit.show("heading", "alarm_heading", alarm, present, words)
-    starts = (e.fired_ms for e in events if 0 < e.fired_ms <= window.until_ms)
+    starts = (event.fired_ms for event in events if 0 < event.fired_ms <= window.until_ms)
     fired_ms = next(starts, 0)
     if present and present.phase == "pending" and present.since_ms <= window.until_ms:
         fired_ms = present.since_ms
@@ -122,7 +126,10 @@ async def _show_causes(
         if fired_ms and any(alarm.service not in ranking.services_of(change) for change in changes):
             involved |= await involved_callees(visit, alarm, fired_ms, may_trace=may_trace)
         if fired_ms and may_trace and (thrown := await exceptions_behind(visit, alarm, fired_ms)):
-            linked = [(e, visit.address.to(e.page, **e.parameters)) for e in thrown]
+            linked = [
+                (exception, visit.address.to(exception.page, **exception.parameters))
+                for exception in thrown
+            ]
             visit.show("exception", "alarm_exception", linked, alarm.service)
         elif fired_ms and not may_trace:
             visit.show("exception", "alarm_exception_hidden")
@@ -138,7 +145,10 @@ async def _show_causes(
     may_undo = may(visit.site, visit.call, "config-publish")
     marks = [mark for mark in marks_of(visit, found) if mark.time_ms >= window.since_ms]
     numbers = {change.id: len(marks) - n for n, change in enumerate(shown[: len(marks)])}
-    rows = [await visit.rendered("change_rows", e, may_undo, numbers) for e in (likely, others)]
+    rows = [
+        await visit.rendered("change_rows", changes, may_undo, numbers)
+        for changes in (likely, others)
+    ]
     visit.show("changes", "alarm_changes", found, *rows, len(others), fault)
     return marks
 
@@ -172,7 +182,12 @@ async def _call_charts(
     percentile = alarm.metric if alarm.metric in ("p50", "p95") else "p99"
     drawn: list[tuple[str, str, ChartUnit, Callable[[CallPoint], float]]] = [
         ("errors", "error-ratio", formats.SHARES, lambda point: point.errors / (point.calls or 1)),
-        ("latency", percentile, formats.DURATIONS, lambda e: getattr(e, f"{percentile}_ms")),
+        (
+            "latency",
+            percentile,
+            formats.DURATIONS,
+            lambda point: getattr(point, f"{percentile}_ms"),
+        ),
         ("rate", "rate", formats.RATES, lambda point: point.rate),
     ]
     drawn.sort(key=lambda chart: chart[1] != alarm.metric)
@@ -181,7 +196,7 @@ async def _call_charts(
         axis.chart(
             title,
             unit,
-            {metric * (title == "latency"): [(e.time_ms, value(e)) for e in points]},
+            {metric * (title == "latency"): [(point.time_ms, value(point)) for point in points]},
             threshold_in(alarm.condition) if metric == alarm.metric else None,
         )
         for title, metric, unit, value in drawn

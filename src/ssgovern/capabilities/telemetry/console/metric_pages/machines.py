@@ -67,7 +67,11 @@ async def fill_tables(visit: PageVisit) -> None:
         plain = of_machines.model_copy(update={"service": ""}).focused(has_placement=False)
         detailed = await visit.ask(plain.focused(machines=[sampled.machine for sampled in shown]))
         more = {machine.machine: {"samples": machine.samples} for machine in detailed.machines}
-        rows = _rows([e.model_copy(update=more.get(e.machine)) for e in shown], window, columns[:3])
+        rows = _rows(
+            [machine.model_copy(update=more.get(machine.machine)) for machine in shown],
+            window,
+            columns[:3],
+        )
     visit.show("machines", "machines", rows, columns, measures.CONTAINER_LIMITS)
     runtimes = await visit.ask(of_runtimes.focused(**_ranking(own_columns[:1])))
     skip = at.number("skip", max(len(runtimes.runtimes) - 1, 0))
@@ -75,7 +79,11 @@ async def fill_tables(visit: PageVisit) -> None:
     if keys := {_key_of(row.sender) for row in rows}:
         on, services, _ = map(list, zip(*keys, strict=True))
         found = await visit.ask(of_runtimes.focused(machines=on, services=services, is_whole=True))
-        rows = _rows([e for e in found.runtimes if _key_of(e) in keys], window, own_columns[:1])
+        rows = _rows(
+            [runtime for runtime in found.runtimes if _key_of(runtime) in keys],
+            window,
+            own_columns[:1],
+        )
     visit.show("runtimes", "paged_runtimes", rows, own_columns, skip, size, len(runtimes.runtimes))
     visit.show("pager", "sender_pager", first, size, machines, runtimes)
 

@@ -81,7 +81,14 @@ async def charts_of_metric(
                 for statistic in ("mean", "p50", "p95", "p99")
             }
             factors = dict.fromkeys(lines, 1)
-        level = next((factors[stat] * e for stat, e in thresholds.items() if stat in factors), None)
+        level = next(
+            (
+                factors[stat] * threshold
+                for stat, threshold in thresholds.items()
+                if stat in factors
+            ),
+            None,
+        )
         chart = axis.chart(f"{metric.kind}-{name}-{metric.unit}".encode().hex(), unit, lines, level)
         charts.append(MetricChart(metric, chart, shows, found.more))
     return charts
@@ -104,7 +111,9 @@ async def _fill(visit: PageVisit) -> None:
     if not listed.metrics:
         visit.show("charts", "no_metrics")
         return
-    attributes = {e.name: e.attributes for e in listed.metrics if text in e.name.lower()}
+    attributes = {
+        metric.name: metric.attributes for metric in listed.metrics if text in metric.name.lower()
+    }
     first = at.number("first", max(len(attributes) - 1, 0))
     changed = await changes_in(visit, window, service, MARKS_MAX)
     marks, charts = marks_of(visit, changed), []

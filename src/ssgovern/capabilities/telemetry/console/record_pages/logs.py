@@ -91,7 +91,7 @@ async def _fill_around(visit: PageVisit) -> None:
     while len(lines) > 1 and (
         sum(len(line.model_dump_json()) for line in lines) > limits.TELEMETRY_PAGE_TEXT_BYTES_MAX
     ):
-        before = sum((e.time_us, e.id) < (query.around_us, query.around_id) for e in lines)
+        before = sum((line.time_us, line.id) < (query.around_us, query.around_id) for line in lines)
         del lines[0 if 2 * before >= len(lines) else -1]
     visit.show("found", "lines_around", lines)
 

@@ -85,7 +85,7 @@ async def fill_trace(visit: PageVisit) -> None:
         return
     total_us = max(row.end_us for row in rows) or 1
     slowest = max(rows, key=lambda row: (row.span.route != WAITING, row.own_us))
-    failed = max((e for e in rows if e.span.failed), key=lambda row: row.depth, default=None)
+    failed = max((row for row in rows if row.span.failed), key=lambda row: row.depth, default=None)
     named = (row for row in rows if at.text("span") in (row.id, row.span.span_id))
     chosen = next(named, failed or slowest)
     is_searched = bool(at.text("find") or at.text("failed"))

@@ -74,7 +74,11 @@ def waterfall(spans: Sequence[TraceSpan]) -> list[WaterfallRow]:
         while stack:
             index, row = stack.pop()
             rows[index] = row
-            below = [(e, _child_row(spans[e], row)) for e in children[index] if e not in rows]
+            below = [
+                (child, _child_row(spans[child], row))
+                for child in children[index]
+                if child not in rows
+            ]
             below.sort(key=lambda entry: entry[1].start_us)
             rows[index] = row._replace(
                 own_us=_uncovered_us(row, [waterfall_row for _, waterfall_row in below])

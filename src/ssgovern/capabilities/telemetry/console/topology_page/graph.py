@@ -143,6 +143,8 @@ def version_shares(edges: Iterable[CallEdge]) -> dict[str, list[tuple[str, float
                 of_callee = calls.setdefault(edge.callee, {})
                 of_callee[layer.version] = of_callee.get(layer.version, 0) + layer.calls
     return {
-        name: sorted(((v, n / sum(some.values())) for v, n in some.items()), key=lambda e: -e[1])
+        name: sorted(
+            ((v, n / sum(some.values())) for v, n in some.items()), key=lambda pair: -pair[1]
+        )
         for name, some in calls.items()
     }

@@ -198,7 +198,10 @@ def _heights(
     kept = before if 2 * sum(slot in before for slot in nodes) > len(nodes) else {}
     for column in [*columns, *(columns[-2::-1] + columns[1:]) * _SWEEPS]:
         wanted = {
-            slot: _mean((y[e] for e in neighbours.get(slot, ()) if e in y), y.get(slot, 0))
+            slot: _mean(
+                (y[neighbour] for neighbour in neighbours.get(slot, ()) if neighbour in y),
+                y.get(slot, 0),
+            )
             for slot in column
         }
         wanted |= {slot: kept[slot] for slot in column if slot in kept}

@@ -80,7 +80,9 @@ def picture_of(
         path, places = _course(pair, layout)
         free = None
         if is_roomy and calls is not None:
-            free = next((p for p in places if not any(_collide(p, e) for e in labels)), None)
+            free = next(
+                (p for p in places if not any(_collide(p, label) for label in labels)), None
+            )
             labels += [free] if free else []
         width = 1.2 + (2.3 if is_roomy else 1.6) * math.sqrt(calls.rate / most if calls else 0)
         label = free or places[0]

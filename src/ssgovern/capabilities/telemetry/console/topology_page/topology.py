@@ -79,7 +79,7 @@ class TopologyPage:
         window, widened, whole = await _latest_graph(visit)
         registered = visit.site.summary.within(visit.reach()).of_namespace(at.namespace)
         known = {service_counts.key.service for service_counts in registered} | {
-            e.service for e in whole.services
+            calls.service for calls in whole.services
         }
         around = at.text("around") or next(
             (name for name in sorted(known) if name.casefold() == at.text("q").casefold()), ""
@@ -203,8 +203,12 @@ async def subscriptions_of(visit: PageVisit, found: CallGraph) -> tuple[Subscrip
         return Subscriptions(set(), set()), False
     answers, failed = split_errors(asked)
     reach = visit.reach()
-    readable = {e.key.service for e in visit.site.summary.within(reach).of_namespace(namespace)}
-    every = Subscriptions.of(answers.values(), readable | {e.service for e in found.services})
+    readable = {
+        counts.key.service for counts in visit.site.summary.within(reach).of_namespace(namespace)
+    }
+    every = Subscriptions.of(
+        answers.values(), readable | {calls.service for calls in found.services}
+    )
     if reach is not None:
         every = Subscriptions(*({pair for pair in some if pair[1] in readable} for some in every))
     return every, not failed

@@ -152,7 +152,10 @@ async def _with_delivery(
     site: Site, call: ConsoleCall, reports: list[ActionReport]
 ) -> list[ActionReport]:
     """Wait briefly for the subscribers, and add a warning if some may lack the changes."""
-    key, last = key_of(call), max((e.position for e in reports if e.position), default=None)
+    key, last = (
+        key_of(call),
+        max((report.position for report in reports if report.position), default=None),
+    )
     if last is None:
         return reports
     registry = await site.backend.cluster_client.registry(key.namespace)

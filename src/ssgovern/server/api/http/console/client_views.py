@@ -87,21 +87,23 @@ def subscribers(
     return renderer.piece("subscribers", rows[:most], max(0, len(rows) - most), silent)
 
 
-def _row(each: Subscriber, newest: LogPosition | None, names: dict[int, str]) -> SubscriberRow:
-    if not each.says:
+def _row(
+    subscriber: Subscriber, newest: LogPosition | None, names: dict[int, str]
+) -> SubscriberRow:
+    if not subscriber.says:
         state = "silent"
-    elif each.behind_s > _BEHIND_S or (each.position is None and newest is not None):
+    elif subscriber.behind_s > _BEHIND_S or (subscriber.position is None and newest is not None):
         state = "behind"
     else:
         state = "current"
     return SubscriberRow(
-        each.client_name or each.session_id[:12],
-        each.address,
-        names.get(each.node_id, str(each.node_id)),
-        str(each.position.revision) if each.position is not None else "–",
+        subscriber.client_name or subscriber.session_id[:12],
+        subscriber.address,
+        names.get(subscriber.node_id, str(subscriber.node_id)),
+        str(subscriber.position.revision) if subscriber.position is not None else "–",
         state,
-        round(each.behind_s) * 1000.0,
-        each.is_name_guessed,
+        round(subscriber.behind_s) * 1000.0,
+        subscriber.is_name_guessed,
     )
 
 

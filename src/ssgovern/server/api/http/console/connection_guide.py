@@ -36,4 +36,8 @@ class NodePorts(NamedTuple):
 
     def local_addresses(self) -> list[str]:
         """Return the addresses that other machines cannot reach."""
-        return [instance_id(*e) for e in self.listening.values() if e[0].startswith(_LOOPBACK)]
+        return [
+            instance_id(*address)
+            for address in self.listening.values()
+            if address[0].startswith(_LOOPBACK)
+        ]

@@ -38,7 +38,7 @@ def pages_of(who: Principal | None) -> list[MenuEntry]:
     for extension in extensions():
         entries = [entry for entry in extension.menu_entries if _has(who, entry.right, "", "")]
         if extension.menu and (
-            not extension.menu_rights or any(_has(who, *e) for e in extension.menu_rights)
+            not extension.menu_rights or any(_has(who, *right) for right in extension.menu_rights)
         ):
             entries.insert(0, MenuEntry(extension.menu, f"/{extension.menu}"))
         for entry in entries:

@@ -53,6 +53,11 @@ def _pairs(renderer: Renderer, text: str) -> dict[str, str]:
         json.dumps(found, ensure_ascii=False).encode()
     except ValueError, RecursionError:
         found = None
-    if not isinstance(found, dict) or not all(isinstance(e, str | bool) for e in found.values()):
+    if not isinstance(found, dict) or not all(
+        isinstance(value, str | bool) for value in found.values()
+    ):
         raise InvalidArgumentError(renderer.say("metadata_malformed"), field="metadata")
-    return {name: e if isinstance(e, str) else json.dumps(e) for name, e in found.items()}
+    return {
+        name: value if isinstance(value, str) else json.dumps(value)
+        for name, value in found.items()
+    }

@@ -132,7 +132,9 @@ async def compile_templates(worker_queue: WorkerQueue, lock: asyncio.Lock) -> No
         return
     async with lock:
         has_worker = True
-        for name in [e for e in renderers()["en"].templates if e not in _COMPILED.names]:
+        for name in [
+            template for template in renderers()["en"].templates if template not in _COMPILED.names
+        ]:
             if has_worker:
                 try:
                     _COMPILED.by_key |= await worker_queue.do("templates", _bytecode, name)

@@ -44,7 +44,10 @@ async def _search(site: Site, call: ConsoleCall) -> Response:
     call = call._replace(queries=call.queries.within(limits.CONSOLE_TIMEOUT_MS / 1000.0))
     await site.summary.collect(site.backend.runtime.wall_ms(), limits.CONSOLE_TIMEOUT_MS / 1000.0)
     async with asyncio.TaskGroup() as tasks:
-        asked = [(e.heading, tasks.create_task(_ask(e, call, text))) for e in site.search_sources]
+        asked = [
+            (source.heading, tasks.create_task(_ask(source, call, text)))
+            for source in site.search_sources
+        ]
     found: dict[str, list[SearchHit]] = {}
     faults: dict[str, str] = {}
     for heading, task in asked:

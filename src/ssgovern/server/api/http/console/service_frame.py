@@ -39,7 +39,9 @@ def frame_of(site: Site, page: Page, call: ConsoleCall) -> ServiceFrame | None:
     """Return the frame around a page, or None if the page is no tab of a service."""
     if not page.tab or (key := page.service(call)) is None:
         return None
-    time = urlencode({e: call.query[e][:_TIME_CHARS_MAX] for e in _TIME if call.query.get(e)})
+    time = urlencode(
+        {name: call.query[name][:_TIME_CHARS_MAX] for name in _TIME if call.query.get(name)}
+    )
     only = next(filter(None, (extension.only_tabs(key) for extension in extensions())), ())
     tabs = []
     for tab, label in sorted(_tabs(), key=lambda entry: entry[0].place):
@@ -49,7 +51,9 @@ def frame_of(site: Site, page: Page, call: ConsoleCall) -> ServiceFrame | None:
             tabs.append((tab.name, label, f"{url}{'&' if '?' in url else '?'}{time}".rstrip("?&")))
     may_read = site.access is None or site.access.allows(call.who, "read", key)
     panels = site.service_panels if may_read else {}
-    above, below = ([id_ for id_, e in panels.items() if e.tab == tab] for tab in ("", page.tab))
+    above, below = (
+        [id_ for id_, panel in panels.items() if panel.tab == tab] for tab in ("", page.tab)
+    )
     return ServiceFrame(key, page.tab, tabs, above, below)
 
 

@@ -125,7 +125,9 @@ def place_of(key: ServiceKey) -> str:
 
 def reasons(found: Sequence[tuple[str, str]]) -> list[str]:
     """Return the first few (sentence, URL) pairs as links for an `OverviewPart`."""
-    links: list[str] = [Markup('<a href="{1}">{0}</a>').format(*e) for e in found[:_REASONS_MAX]]
+    links: list[str] = [
+        Markup('<a href="{1}">{0}</a>').format(*link) for link in found[:_REASONS_MAX]
+    ]
     if more := found[_REASONS_MAX:]:
         links[-1] += f" +{len(more)}"
     return links

@@ -286,7 +286,9 @@ class ClusterSummary:
         if self._lines is None:
             lines = [line for _, of_shard in self._shards.values() for line in of_shard]
             lines += [line for line in self._remote if _shard(line) not in self._shards]
-            self._linked = {e.key.namespace for e in lines if e.key.group == LINK_REPORTS_GROUP}
+            self._linked = {
+                counts.key.namespace for counts in lines if counts.key.group == LINK_REPORTS_GROUP
+            }
             lines = [
                 counts
                 for counts in lines

@@ -50,20 +50,20 @@ def _failed(failed: tuple[tuple[int, str], ...]) -> list[bodies.FailedNode]:
     return [bodies.FailedNode(node_id=node, detail=detail) for node, detail in failed]
 
 
-def _session(each: SessionStatus) -> bodies.Session:
+def _session(session: SessionStatus) -> bodies.Session:
     return bodies.Session(
-        id=each.session_id,
-        client_name=each.client_name,
-        address=each.address,
-        connected=each.connected,
-        connected_ms=each.connected_ms,
-        heard_ms=each.heard_ms,
-        lease=each.lease,
-        ttl_ms=each.ttl_ms,
-        instances=each.instances,
-        subscriptions=each.subscriptions,
-        protected=any(node.is_protected for node in each.nodes),
-        nodes=[node.node_id for node in each.nodes],
+        id=session.session_id,
+        client_name=session.client_name,
+        address=session.address,
+        connected=session.connected,
+        connected_ms=session.connected_ms,
+        heard_ms=session.heard_ms,
+        lease=session.lease,
+        ttl_ms=session.ttl_ms,
+        instances=session.instances,
+        subscriptions=session.subscriptions,
+        protected=any(node.is_protected for node in session.nodes),
+        nodes=[node.node_id for node in session.nodes],
     )
 
 
@@ -130,25 +130,25 @@ async def _followed(
             yield failure(error)
 
 
-def _event(each: Event) -> bodies.Event:
-    key = each.key
+def _event(event: Event) -> bodies.Event:
+    key = event.key
     return bodies.Event(
-        kind=each.kind.value,
-        time_ms=each.time_ms,
+        kind=event.kind.value,
+        time_ms=event.time_ms,
         namespace="" if key is None else key.namespace,
         group="" if key is None else key.group,
         service="" if key is None else key.service,
-        instance_id=each.instance_id,
-        address=each.address,
-        shard=each.shard,
-        epoch=each.position.epoch,
-        revision=each.position.revision,
-        session_id=each.session_id,
+        instance_id=event.instance_id,
+        address=event.address,
+        shard=event.shard,
+        epoch=event.position.epoch,
+        revision=event.position.revision,
+        session_id=event.session_id,
         changes=[
             bodies.FieldChange(name=field.name, before=field.before, after=field.after)
-            for field in each.changes
+            for field in event.changes
         ],
-        reason=each.reason,
+        reason=event.reason,
     )
 
 
@@ -173,22 +173,22 @@ async def audit(context: ApiContext, request: ApiRequest) -> Answer:
     )
 
 
-def _entry(each: native_pb2.AuditEntry) -> bodies.AuditEntry:
+def _entry(entry: native_pb2.AuditEntry) -> bodies.AuditEntry:
     return bodies.AuditEntry(
-        node_id=each.node_id,
-        number=each.number,
-        time_ms=each.time_ms,
-        who=each.who,
-        origin=each.origin,
-        way=each.way,
-        operation=each.operation,
-        subject=each.subject,
-        action=each.action,
-        target=each.target,
-        outcome=each.outcome,
-        detail=each.detail,
+        node_id=entry.node_id,
+        number=entry.number,
+        time_ms=entry.time_ms,
+        who=entry.who,
+        origin=entry.origin,
+        way=entry.way,
+        operation=entry.operation,
+        subject=entry.subject,
+        action=entry.action,
+        target=entry.target,
+        outcome=entry.outcome,
+        detail=entry.detail,
         changes=[
             bodies.FieldChange(name=field.name, before=field.before, after=field.after)
-            for field in each.changes
+            for field in entry.changes
         ],
     )

@@ -56,20 +56,20 @@ async def subscribers(context: ApiContext, request: ApiRequest) -> Answer:
     )
 
 
-def _subscriber(each: Subscriber) -> bodies.Subscriber:
-    position = each.position or ORIGIN
+def _subscriber(subscriber: Subscriber) -> bodies.Subscriber:
+    position = subscriber.position or ORIGIN
     return bodies.Subscriber(
-        session_id=each.session_id,
-        client_name=each.client_name,
-        is_name_guessed=each.is_name_guessed,
-        address=each.address,
-        node_id=each.node_id,
-        says=each.says,
+        session_id=subscriber.session_id,
+        client_name=subscriber.client_name,
+        is_name_guessed=subscriber.is_name_guessed,
+        address=subscriber.address,
+        node_id=subscriber.node_id,
+        says=subscriber.says,
         epoch=position.epoch,
         revision=position.revision,
-        behind_ms=round(each.behind_s * 1000.0),
-        disconnected=not each.connected,
-        rejection=each.rejection or None,
+        behind_ms=round(subscriber.behind_s * 1000.0),
+        disconnected=not subscriber.connected,
+        rejection=subscriber.rejection or None,
     )
 
 

@@ -132,17 +132,17 @@ async def _filtered(
     return found, request.page_token
 
 
-def _is_wanted(each: native_pb2.ServiceSummary, query: parameters.ServicesQuery) -> bool:
-    name = each.service.service
+def _is_wanted(summary: native_pb2.ServiceSummary, query: parameters.ServicesQuery) -> bool:
+    name = summary.service.service
     if not name.startswith(query.prefix) or (query.name and not glob_matches(query.name, name)):
         return False
     match query.health:
         case "all":
-            return each.available == each.instances
+            return summary.available == summary.instances
         case "some":
-            return 0 < each.available < each.instances
+            return 0 < summary.available < summary.instances
         case "none":
-            return each.available == 0
+            return summary.available == 0
         case _:
             return True
 
@@ -171,8 +171,8 @@ def _services_page(
     )
 
 
-def _token_after(each: native_pb2.ServiceSummary) -> str:
-    return f"{each.service.group}{_TOKEN_SEPARATOR}{each.service.service}"
+def _token_after(summary: native_pb2.ServiceSummary) -> str:
+    return f"{summary.service.group}{_TOKEN_SEPARATOR}{summary.service.service}"
 
 
 def _place_of(token: str) -> tuple[str, str]:

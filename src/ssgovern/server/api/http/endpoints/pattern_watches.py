@@ -266,14 +266,14 @@ def _add(found: ChangeBatch, answer: raw_pb2.RawChangesResponse) -> None:
     )
     found.whole.extend(ShardId(shard) for shard in answer.whole)
     for encoded in answer.services:
-        each = raw_pb2.RawDelta.FromString(encoded)
+        delta = raw_pb2.RawDelta.FromString(encoded)
         found.services.append(
             TopicDelta(
-                key_from_wire(each.service),
-                LogPosition(each.epoch, each.revision),
-                each.since,
-                list(each.upserted),
-                list(each.removed),
+                key_from_wire(delta.service),
+                LogPosition(delta.epoch, delta.revision),
+                delta.since,
+                list(delta.upserted),
+                list(delta.removed),
             )
         )
 
@@ -405,19 +405,19 @@ class _Services:
         return service_events(kind, change.key, since, now, change.upserted, change.removed, id_)
 
 
-def _change(each: TopicDelta) -> bodies.ServiceChange:
+def _change(delta: TopicDelta) -> bodies.ServiceChange:
     return bodies.ServiceChange(
-        namespace=each.key.namespace,
-        group=each.key.group,
-        service=each.key.service,
-        shard=shard_of(*each.key),
-        epoch=each.position.epoch,
-        revision=each.position.revision,
-        since=each.since,
+        namespace=delta.key.namespace,
+        group=delta.key.group,
+        service=delta.key.service,
+        shard=shard_of(*delta.key),
+        epoch=delta.position.epoch,
+        revision=delta.position.revision,
+        since=delta.since,
         upserted=[
-            instance_body(model_pb2.Instance.FromString(document)) for document in each.upserted
+            instance_body(model_pb2.Instance.FromString(document)) for document in delta.upserted
         ],
-        removed=each.removed,
+        removed=delta.removed,
     )
 
 

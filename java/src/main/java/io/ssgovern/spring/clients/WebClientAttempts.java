@@ -86,7 +86,9 @@ final class WebClientAttempts implements BeanPostProcessor {
             .releaseBody()
             .timeout(DISCARD_MAX)
             .subscribe(
-                null, e -> LogFactory.getLog(Retrying.class).debug("cannot discard a response", e));
+                null,
+                error ->
+                    LogFactory.getLog(Retrying.class).debug("cannot discard a response", error));
       }
       return pauseMs;
     }

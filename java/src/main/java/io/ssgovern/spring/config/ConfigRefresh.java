@@ -114,7 +114,9 @@ public class ConfigRefresh implements SmartApplicationListener {
   private void removeOutdatedSources() {
     Map<String, String> watches = watches();
     Set<String> listed = new HashSet<>();
-    watches.values().forEach(e -> listed.addAll(Json.parse(e).get("sources").list(Json::text)));
+    watches
+        .values()
+        .forEach(watch -> listed.addAll(Json.parse(watch).get("sources").list(Json::text)));
     MutablePropertySources sources = context.getEnvironment().getPropertySources();
     for (PropertySource<?> source : sources) {
       String name = source.getName();

@@ -52,7 +52,8 @@ final class StopPause {
 
   /** {@code docker stop} signals the container's first process, which leads its session. */
   private static boolean isMainProcessOfContainer() {
-    if (Stream.of("/.dockerenv", "/run/.containerenv").noneMatch(e -> Files.exists(Paths.get(e)))) {
+    if (Stream.of("/.dockerenv", "/run/.containerenv")
+        .noneMatch(file -> Files.exists(Paths.get(file)))) {
       return false;
     }
     try {

@@ -80,7 +80,7 @@ final class MachineSamples {
   private void processor() throws IOException {
     List<String[]> rows = rows("proc/stat");
     samples.add(
-        "system.cpu.logical.count", rows.stream().filter(e -> e[0].matches("cpu\\d+")).count());
+        "system.cpu.logical.count", rows.stream().filter(row -> row[0].matches("cpu\\d+")).count());
     // The later fields hold guest time, which the first eight include.
     double all = Arrays.stream(rows.get(0), 1, 9).mapToDouble(Double::parseDouble).sum();
     double idle = Double.parseDouble(rows.get(0)[4]) + Double.parseDouble(rows.get(0)[5]);

@@ -52,7 +52,9 @@ final class ServletPreflight extends HttpServletRequestWrapper {
       return;
     }
     Map<String, List<String>> before = new LinkedHashMap<>();
-    response.getHeaderNames().forEach(e -> before.put(e, new ArrayList<>(response.getHeaders(e))));
+    response
+        .getHeaderNames()
+        .forEach(name -> before.put(name, new ArrayList<>(response.getHeaders(name))));
     List<String> attributes = Collections.list(request.getAttributeNames());
     try {
       chain.doFilter(new ServletPreflight(request), new Unsent(response));

@@ -98,7 +98,7 @@ public final class AlibabaSettings {
               + (FALLBACKS + "=true"));
     }
     if (environment.getPropertySources().stream()
-        .noneMatch(e -> e.getName().contains("bootstrap"))) {
+        .noneMatch(source -> source.getName().contains("bootstrap"))) {
       Stream.of("bootstrap.yml", "bootstrap.yaml", "bootstrap.properties")
           .filter(AlibabaSettings::namesNacos)
           .map(name -> "Spring does not read " + name + ": move its settings to application.yml")

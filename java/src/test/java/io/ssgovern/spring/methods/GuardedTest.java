@@ -215,7 +215,8 @@ class GuardedTest extends Fixture {
     final CompletableFuture<String> first = store.future(() -> work);
     assertEquals("limit", assertThrows(CallRefusedException.class, () -> store.plain(null)).kind());
     assertEquals("spare", store.mono(Mono.just("own")).block());
-    assertTrue(store.future(null).handle((x, e) -> e instanceof CallRefusedException).get());
+    assertTrue(
+        store.future(null).handle((x, error) -> error instanceof CallRefusedException).get());
     work.complete("done");
     assertEquals("done", first.get());
     assertEquals("user 1", store.user(1));
