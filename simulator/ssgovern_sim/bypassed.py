@@ -14,7 +14,7 @@ _NAMES = """
     FrameReader.receive_data Hosts.check instance_id InstanceToRegister.__init__ is_idle_read
     NativeConnection._on_push NativeConnection._on_register NativeConnection.can_push
     NativeConnection.flush NativeConnection.on_frame NativeConnection.send_push
-    NativeConnection.take_slot Outcome.__init__ part_record Proposal.__init__ Proposal.answer
+    NativeConnection.check_in_flight Outcome.__init__ part_record Proposal.__init__ Proposal.answer
     PushService.deliver RecentEvents.note register_response registered registered_instance
     registered_record RegistryService._admit RegistryService._propose_registration
     RegistryService._record_of RegistryService.register ReplicatedPrimary.propose service_key

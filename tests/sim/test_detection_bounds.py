@@ -100,7 +100,7 @@ class Rig:
         self.callers: list[Client] = []
         for number in range(CALLERS):
             caller = Client(world, f"caller-{number}", address)
-            caller.registry._session._nodes.spread.uses_home = False
+            caller.registry._session._nodes.ranking.uses_home = False
             caller.run(caller.registry.register(own, port=80))
             caller.run(caller.follow(self.service))
             self.callers.append(caller)

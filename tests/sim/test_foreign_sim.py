@@ -11,7 +11,7 @@ import pytest
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.registrations.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseRegistrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
 from ssgovern.server.api.foreign.port_topics import CachedServices, PortTopics, ServiceCache
@@ -67,7 +67,7 @@ class Fronts:
             tasks.create_task(node.run())
             await ready.wait()
             cache = PortTopics(node.topics, ServiceCopy, runtime.wall_ms)
-            registrar = Registrar(node.cluster_client)
+            registrar = LeaseRegistrar(node.cluster_client)
             writer = InstanceWriter("test", registrar, cache, node.access, node.audit)
             for name in NAMES:
                 tasks.create_task(self._beat(number, name, writer, cache))

@@ -16,7 +16,7 @@ def test_a_client_is_refused_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -
 
     async def body(cluster: PolledCluster) -> None:
         registry = (await Program(cluster).start()).registry
-        registry._session._nodes.spread.uses_home = False
+        registry._session._nodes.ranking.uses_home = False
         services = [f"svc-{number}" for number in range(12)]
         subscriptions = [registry.subscribe(service) for service in services]
         for subscription in subscriptions:

@@ -244,9 +244,9 @@ class Lites:
                 registry.adopt_shard(shard, _copy(state))
             if node.node_id == primary:
                 node.rig.begin_epoch(shard)
-                registry.claim_shards((shard,), asyncio.get_running_loop().time() * 1000.0)
+                registry.become_primary((shard,), asyncio.get_running_loop().time() * 1000.0)
             else:
-                registry.unclaim_shards((shard,))
+                registry.lose_primary((shard,))
             node.server.push_map()
 
 

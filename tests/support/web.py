@@ -164,7 +164,7 @@ class FarNodes:
                 reply = partial(replies.UpdateReply, request=request, events=registry.events)
                 found = self._change(registry.update, reply, request, answer)
             case MessageType.DEREGISTER:
-                reply = partial(replies.DeregisterReply, tell_before=request.tell_before)
+                reply = partial(replies.DeregisterReply, return_previous=request.return_previous)
                 found = self._change(registry.deregister, reply, request, answer)
             case MessageType.RENEW:
                 found = registry.leases.renew(request, self._rig.now_ms)
@@ -180,7 +180,7 @@ class FarNodes:
 
     def _register(self, request: native_pb2.RegisterRequest) -> native_pb2.RegisterResponse:
         line = _Line()
-        waiter = replies.RegisterBatchReply(line, 0, tell_before=request.tell_before)
+        waiter = replies.RegisterBatchReply(line, 0, return_previous=request.return_previous)
         registry = self._rig.registry
         waiter.expect(registry.leases.register(request, waiter, Answer(), self._rig.now_ms))
         self._rig.commit()

@@ -1,4 +1,4 @@
-"""A client that keeps leases through `Registrar` and `ClusterClient`, as the HTTP API does.
+"""A client that keeps leases through `LeaseRegistrar` and `ClusterClient`, as the HTTP API does.
 
 It renews some leases, deregisters some and abandons others. The lease judge then compares the log
 with the simulated time, without relying on the nodes. It checks that a renewed lease lasts its full
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from ssgovern import limits
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, LeaseRegistrar
 from ssgovern.sdk.client.registry import connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -54,8 +54,8 @@ class LeaseKeeper(RawClient):
         self._cluster_client = ClusterClient(
             lambda: connect(stage.addresses, client_name=plan.name, runtime=runtime)
         )
-        self._registrar = Registrar(self._cluster_client, timeout_ms=2_000)
-        self._renewer = Registrar(self._cluster_client, timeout_ms=1_000)
+        self._registrar = LeaseRegistrar(self._cluster_client, timeout_ms=2_000)
+        self._renewer = LeaseRegistrar(self._cluster_client, timeout_ms=1_000)
 
     async def run(self) -> None:
         async with AsyncExitStack() as cleanup, asyncio.TaskGroup() as tasks:

@@ -134,7 +134,7 @@ class Life:
             runtime=runtime,
         )
         # Idlers test the quiet connections, which a client with a home node seldom has.
-        self.registry._session._nodes.spread.uses_home = plan.kind != "idler"
+        self.registry._session._nodes.ranking.uses_home = plan.kind != "idler"
         # These choices have their own generators, so that their draws do not change the rest of the
         # workload.
         self._waiting_rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/wait")

@@ -186,7 +186,7 @@ def runs_acknowledged_before_sync(taps: Taps) -> None:
     def make(collect: Method) -> object:
         def early(self: ReplicaDriver, work: object) -> object:
             if isinstance(work, _RunsWork):
-                self._outbox.add_held(work.source, [run[3] for run in work.runs if run[3]])
+                self._outbox.add_run_acks(work.source, [run[3] for run in work.runs if run[3]])
             return collect(self, work)
 
         return early
@@ -252,23 +252,23 @@ def joins_without_catching_up(taps: Taps) -> None:
 def no_full_ttl_after_promotion(taps: Taps) -> None:
     """A new primary gives inherited sessions only a tenth of their TTL."""
 
-    def make(claim_shards: Method) -> object:
+    def make(become_primary: Method) -> object:
         def backdated(self: RegistryService, shards: Iterable[ShardId], now_ms: float) -> object:
-            return claim_shards(self, shards, now_ms - 0.9 * self.sessions.ttl_ms)
+            return become_primary(self, shards, now_ms - 0.9 * self.sessions.ttl_ms)
 
         return backdated
 
-    taps.replace(RegistryService, "claim_shards", make)
+    taps.replace(RegistryService, "become_primary", make)
 
 
 def lease_taken_for_a_session(taps: Taps) -> None:
     """A new primary gives each lease the TTL of a client session instead of the lease's own."""
 
-    def make(claim_shards: Method) -> object:
+    def make(become_primary: Method) -> object:
         def without_times(
             self: RegistryService, shards: Iterable[ShardId], now_ms: float
         ) -> object:
-            result = claim_shards(self, shards, now_ms)
+            result = become_primary(self, shards, now_ms)
             table = self.sessions
             for session in list(table._sessions.values()):
                 if session.is_lease:
@@ -277,7 +277,7 @@ def lease_taken_for_a_session(taps: Taps) -> None:
 
         return without_times
 
-    taps.replace(RegistryService, "claim_shards", make)
+    taps.replace(RegistryService, "become_primary", make)
 
 
 # --- clients ---------------------------------------------------------------------------------

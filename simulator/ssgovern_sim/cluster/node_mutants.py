@@ -111,7 +111,7 @@ def sessions_restored_early(taps: Taps) -> None:
     def restore(_process: Process, node: Node, _shards: object) -> None:
         now_ms = asyncio.get_running_loop().time() * 1000.0
         node.registry.sessions.start(now_ms)
-        node.registry.claim_shards([state.shard for state in node.states], now_ms)
+        node.registry.become_primary([state.shard for state in node.states], now_ms)
         node.registry.sessions.mark_all_incomplete()
         node.registry.sessions._last_tick_ms = None
 

@@ -19,7 +19,7 @@ from ssgovern.core.replication.messages import (
     Message,
     ProposeInSync,
 )
-from ssgovern.core.replication.runs import Held, Run
+from ssgovern.core.replication.runs import Run, RunAck
 from ssgovern.model import NodeId, ShardId
 
 SHARD: Final = ShardId(7)
@@ -67,7 +67,7 @@ class HeldParcel:
 
     source: NodeId
     node_epoch: int
-    held: Held
+    held: RunAck
 
 
 type Parcel = (

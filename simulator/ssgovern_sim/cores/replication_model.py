@@ -235,7 +235,7 @@ class ModelNode:
             return
         if entries:
             held = SHARD, epoch, after + len(entries), core.version
-            self.queue.append(Persist(SHARD, 0, None, entries, core.persist_mark))
+            self.queue.append(Persist(SHARD, 0, None, entries, core.write_number))
             self.queue.append(SendHeld(parcel.source, HeldParcel(self.node, self.node_epoch, held)))
         if to_apply:
             self.queue.append(Apply(SHARD, to_apply))
@@ -261,7 +261,7 @@ class ModelNode:
 
     def _on_answer(self, core: ReplicatedPrimary, parcel: Parcel) -> None:
         if isinstance(parcel, HeldParcel):
-            committed = core.on_held(parcel.source, parcel.node_epoch, *parcel.held[1:])
+            committed = core.on_run_ack(parcel.source, parcel.node_epoch, *parcel.held[1:])
             if committed is None:
                 parcel = appended_of(parcel.source, parcel.node_epoch, parcel.held)
             elif committed:

@@ -32,7 +32,7 @@ from support.waiting import wait_until
 import ssgovern.blocking
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.registrations.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseRegistrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.pb import model_pb2
 
@@ -330,7 +330,7 @@ def eureka(team: Team, other: Team) -> None:
         client = ClusterClient(partial(ssgovern.connect, team.company.addresses, token=team.token))
         try:
             key = ServiceKey("default", "default", team.web)
-            await Registrar(client).register(key, instance, None)
+            await LeaseRegistrar(client).register(key, instance, None)
         finally:
             await client.close()
 

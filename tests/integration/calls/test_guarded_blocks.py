@@ -155,7 +155,7 @@ def test_rules_of_blocks_and_hosts_come_from_the_disk(
     files = sorted(tmp_path.rglob("*"))
     with ssgovern.blocking.connect(rules_node.address, cache_dir=tmp_path) as client:
         for number in range(5):
-            assert governor_of(client).find_blocking(f"site-{number}.example").is_external
+            assert governor_of(client).find_blocking(f"site-{number}.example").is_passthrough
     assert sorted(tmp_path.rglob("*")) == files
     with ssgovern.blocking.connect(f"127.0.0.1:{free_port()}", cache_dir=tmp_path) as client:
         check(client)

@@ -113,15 +113,17 @@ def test_unknown_hosts_are_external_until_they_appear(
             own = ssgovern.connect(node.address)
             governor = governor_of(own)
             for host in ("127.0.0.2", "[::1]", "localhost", "localhost:80", "", "a b", "x" * 999):
-                assert (await governor.find(host)).is_external
+                assert (await governor.find(host)).is_passthrough
             assert own._upkeep is None
             late, dotted, ruled = [await governor.find(n) for n in ("late", "late.v1", "ruled")]
-            assert (late.is_external, dotted.is_external, ruled.is_external) == (True,) * 3
+            assert (late.is_passthrough, dotted.is_passthrough, ruled.is_passthrough) == (True,) * 3
             await admin.register("late", port=1003)
             await admin.register("late.v1", port=1004)
             await admin.register("late", port=1005, group="other")
             await publish(admin, "ruled", "switch", SWITCH)
-            await until(lambda: not (late.is_external or dotted.is_external or ruled.is_external))
+            await until(
+                lambda: not (late.is_passthrough or dotted.is_passthrough or ruled.is_passthrough)
+            )
             assert [called(target) for target in (late, dotted, ruled)] == [1003, 1004, 418]
             assert called(await found(governor, "other@@late")) == 1005
 
@@ -145,11 +147,11 @@ def test_a_paused_node_delays_one_external_host_at_most(node: NodeProcess) -> No
             governor = governor_of(registry)
             node.send(signal.SIGSTOP)
             try:
-                assert (await governor.find("first.example")).is_external
+                assert (await governor.find("first.example")).is_passthrough
                 second = asyncio.create_task(governor.find("second.example"))
                 for _ in range(20):
                     await asyncio.sleep(0)
-                assert second.result().is_external
+                assert second.result().is_passthrough
             finally:
                 node.send(signal.SIGCONT)
 
@@ -170,7 +172,7 @@ def test_lists_and_rules_come_from_the_disk_without_a_node(
             await until(lambda: bool(target.rules.routes))
         async with ssgovern.connect(f"127.0.0.1:{free_port()}", cache_dir=tmp_path) as registry:
             governor = governor_of(registry)
-            assert (await governor.find("example.test")).is_external
+            assert (await governor.find("example.test")).is_passthrough
             target = await governor.find("kept")
             assert {called(target) for _ in range(30)} == {1007}
 

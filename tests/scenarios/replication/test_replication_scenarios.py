@@ -57,7 +57,7 @@ def describe(parcel: Parcel) -> str:
             keys = "".join(f" {entry.body.decode()}" for entry in entries)
             return f"Run epoch={epoch} after={after} committed={committed}{keys}"
         case HeldParcel():
-            return f"Held epoch={parcel.held[1]} held={parcel.held[2]}"
+            return f"RunAck epoch={parcel.held[1]} held={parcel.held[2]}"
         case InstallSnapshot():
             text = f"epoch={parcel.epoch} position={parcel.position}"
         case Appended():

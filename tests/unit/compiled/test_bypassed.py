@@ -24,7 +24,7 @@ ONCE_PER_BATCH = {
     "NativeServer.now_ms",
     "PendingSessionEnds.take_one",
     "RegistryService._end_first",
-    "SessionTable.claim",
+    "SessionTable.add_shards",
     "SessionTable.touch",
     "ShardPlacement.apply_version",
 }

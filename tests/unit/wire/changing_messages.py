@@ -25,16 +25,16 @@ OTHERS: dict[str, tuple[MessageType, Message]] = {
                 native_pb2.Registration(service=KEY, instance=instance("a"), condition=condition)
                 for condition in CONDITIONS.values()
             ],
-            tell_before=True,
+            return_previous=True,
         ),
     ),
     "deregister-told": (
         MessageType.DEREGISTER,
-        native_pb2.DeregisterRequest(service=KEY, instance_id="a", tell_before=True),
+        native_pb2.DeregisterRequest(service=KEY, instance_id="a", return_previous=True),
     ),
     "update-told": (
         MessageType.UPDATE,
-        native_pb2.UpdateRequest(service=KEY, instance_id="a", tell_before=True),
+        native_pb2.UpdateRequest(service=KEY, instance_id="a", return_previous=True),
     ),
     "register-again": (
         MessageType.REGISTER,

@@ -8,7 +8,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from ssgovern.core.replication.messages import ShardEntry
-from ssgovern.core.replication.runs import encode_held, encode_run
+from ssgovern.core.replication.runs import encode_run, encode_run_acks
 from ssgovern.model import ShardId
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
@@ -88,7 +88,7 @@ OF_RUNS: dict[str, Message] = {
             (ShardId(255), 9, 300, 299, [ShardEntry(9, 301, b"body"), ShardEntry(9, 302, b"")])
         )
         + encode_run((ShardId(1), 8, 17, 16, ())),
-        held=encode_held([(ShardId(255), 9, 302, 4), (ShardId(2), 8, 1 << 40, 1)]),
+        held=encode_run_acks([(ShardId(255), 9, 302, 4), (ShardId(2), 8, 1 << 40, 1)]),
     ),
 }
 

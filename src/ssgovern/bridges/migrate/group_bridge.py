@@ -33,7 +33,7 @@ from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.model import check_name
-from ssgovern.sdk.client.registrations.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseRegistrar
 from ssgovern.server.api.cluster_client import ClusterClient
 
 _OtherStep = tuple[Callable[[], Awaitable[object]], float]
@@ -126,7 +126,7 @@ async def run_bridge(
             )
             others.append((copier.step, _ITEM_INTERVALS * options.interval))
         if isinstance(old, ConsulSide):
-            registrar = Registrar(cluster_client, timeout_ms=round(target.timeout_s * 1000))
+            registrar = LeaseRegistrar(cluster_client, timeout_ms=round(target.timeout_s * 1000))
             gate = LockGate(registrar, namespace, end.origin, options.moved_locks)
             if not options.is_single:
                 await gate.close()

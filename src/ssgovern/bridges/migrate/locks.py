@@ -18,7 +18,7 @@ from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.protocols.consul.bridge_gate import gate_key, gate_record
 from ssgovern.protocols.consul.names import unescaped
-from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, LeaseRegistrar
 from ssgovern.sdk.configuration.configuration import Configuration
 
 
@@ -26,7 +26,7 @@ class LockGate:
     """Keeps the record that bars locks at our Consul port; see `bridge_gate`."""
 
     def __init__(
-        self, registrar: Registrar, namespace: str, origin: str, moved: Sequence[str]
+        self, registrar: LeaseRegistrar, namespace: str, origin: str, moved: Sequence[str]
     ) -> None:
         self._registrar = registrar
         self._key, self._record = gate_key(namespace), gate_record(origin, moved)

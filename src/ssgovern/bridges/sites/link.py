@@ -28,7 +28,7 @@ from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.registrations.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseRegistrar
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
@@ -185,7 +185,9 @@ class SiteLink:
         )
         # Without a lease or a session, the report stays healthy after the link has ended.
         key = ServiceKey(registry.namespace, status.GROUP, status.service_of(self._site))
-        await Registrar(self._here[0]).register(key, instance_to_wire(report.to_instance()), None)
+        await LeaseRegistrar(self._here[0]).register(
+            key, instance_to_wire(report.to_instance()), None
+        )
 
 
 class FailoverDriver:

@@ -104,7 +104,7 @@ class CheckService:
 
     # --- shards ----------------------------------------------------------------------------
 
-    def claim(self, shard: ShardId) -> None:
+    def on_became_primary(self, shard: ShardId) -> None:
         """Start running a shard's checks, as its new primary."""
         self._led[shard] = None
         self.timetable.drop_shard(shard)
@@ -112,7 +112,7 @@ class CheckService:
             self._arriving[shard] = None
             self._has_checks.set()
 
-    def unclaim(self, shard: ShardId) -> None:
+    def on_lost_primary(self, shard: ShardId) -> None:
         """Stop running a shard's checks."""
         self._led.pop(shard, None)
         self._arriving.pop(shard, None)
@@ -255,7 +255,7 @@ class CheckService:
         now_ms = self._now_ms()
         for shard in self.timetable.shards:
             if stalled_ms > _LONG_STALL_MS or not self._is_primary(shard):
-                self.claim(shard)
+                self.on_became_primary(shard)
         self._take_over(now_ms)
         for change in self.timetable.tick(now_ms):
             self._log(change)

@@ -17,7 +17,7 @@ from ssgovern.capabilities.election.terms import Terms, election_of, valid_ms
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.limits import CLIENT_NAME_BYTES_MAX, HTTP_FORWARD_MS
 from ssgovern.model import ServiceKey, check_instance_id, check_text, valid_key
-from ssgovern.sdk.client.registrations.registrar import LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseGrant, LeaseRegistrar
 from ssgovern.sdk.election.limits import (
     ELECTION_LEASE_MS_MAX,
     ELECTION_LEASE_MS_MIN,
@@ -135,7 +135,7 @@ class Candidates:
         """Return why a candidate's instance must not lead, or an empty text."""
         if not request.instance:
             return ""
-        registrar = Registrar(self._cluster, timeout_ms=timeout_ms)
+        registrar = LeaseRegistrar(self._cluster, timeout_ms=timeout_ms)
         key = key_from_wire(request.service)
         if (stored := await registrar.find(key, request.instance)) is None:
             return f"its instance {request.instance} is not registered"

@@ -24,7 +24,7 @@ from ssgovern.capabilities.election.locks import RELEASE, KeyWrite, LockHolder
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.session import SESSION_SECRET_BYTES
-from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, LeaseRegistrar
 from ssgovern.sdk.election.limits import ELECTION_LEASE_MS_MAX
 from ssgovern.server.api.http.bodies import Body
 from ssgovern.server.service.guards import Actor
@@ -75,7 +75,7 @@ class Terms:
     def __init__(self, node: ItemsNode) -> None:
         self._node = node
         self._items = ItemsFor(node, Actor())
-        self._registrar = Registrar(node.cluster_client)
+        self._registrar = LeaseRegistrar(node.cluster_client)
         self._locks = LockStore(self._items, node.runtime.wall_ms, _key, self._has_lost_holder)
         self._missing_since_s: dict[str, float] = {}
         """When this node first missed each session that holds a lock, with the oldest first."""

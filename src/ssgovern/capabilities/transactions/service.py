@@ -100,13 +100,13 @@ class TransactionService:
 
     # --- shards ----------------------------------------------------------------------------
 
-    def claim(self, shard: ShardId) -> None:
+    def on_became_primary(self, shard: ShardId) -> None:
         """Take over a shard's transactions, as its new primary."""
-        self.unclaim(shard)
+        self.on_lost_primary(shard)
         if TRANSACTIONS in self._registry.state_at(shard).parts:
             self._lead(shard)
 
-    def unclaim(self, shard: ShardId) -> None:
+    def on_lost_primary(self, shard: ShardId) -> None:
         """Stop driving a shard's transactions. Their waiting requests go to the next primary."""
         if (part := self.led.pop(shard, None)) is None:
             return

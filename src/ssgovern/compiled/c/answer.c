@@ -51,7 +51,7 @@ static PyObject *new_response(Span id, uint64_t epoch, uint64_t revision) {
     return written(response, to);
 }
 
-// DONE has no error and no previous instance, so the response is the same with `tell_before`.
+// DONE has no error and no previous instance, so the response is the same with `return_previous`.
 PyObject *twin_answer_registration(PyObject *waiter, PyObject *const *arguments) {
     PyObject *proposal = arguments[0], *outcome = arguments[1];
     uint64_t epoch, revision;

@@ -34,7 +34,7 @@
     X(ShardLog, false, S(_entries)) \
     X(ShardState, false, \
       S(position) S(services) S(owned) S(instances) S(events) S(parts) S(_apply_version)) \
-    X(SingleRegisterReply, true, S(_connection) S(_request_id) S(_tell_before)) \
+    X(SingleRegisterReply, true, S(_connection) S(_request_id) S(_return_previous)) \
     X(StoredInstance, true, \
       S(key) S(id) S(encoded) S(session_id) S(persistent) S(available) S(lease_ms)) \
     X(Topic, false, S(key) S(documents) S(revision) S(history)) \

@@ -313,7 +313,7 @@ class SessionTable:
     def open(self, session_id: SessionId, now_ms: float, shards: int = 0) -> ServerSession:
         """Add a new session with a full TTL."""
         session = self._add(session_id, now_ms, self._timing.ttl_ms)
-        self.claim(session, shards)
+        self.add_shards(session, shards)
         return session
 
     def open_lease(self, session_id: SessionId, now_ms: float, ttl_ms: float) -> ServerSession:
@@ -365,7 +365,7 @@ class SessionTable:
         self._heartbeat_requests.clear()
         return requested
 
-    def claim(self, session: ServerSession, shards: int) -> None:
+    def add_shards(self, session: ServerSession, shards: int) -> None:
         """Note that the session may own instances in the shards of this mask."""
         added = shards & ~session.shards
         if added:
@@ -375,13 +375,13 @@ class SessionTable:
                 self.set_quiet(session, wanted=False)
                 self._heartbeat_requests[session] = None
 
-    def unclaim(self, session: ServerSession, shards: int) -> None:
+    def remove_shards(self, session: ServerSession, shards: int) -> None:
         """Note that this node no longer has to expire the session in the shards of this mask."""
         gone = shards & session.shards
         self.counts.remove(session, gone)
         session.shards ^= gone
 
-    def unclaim_all(self, shards: int) -> int:
+    def remove_shards_from_all(self, shards: int) -> int:
         """Stop expiring sessions in these shards, because another node leads them now.
 
         Drops the sessions that are left with neither a shard nor a connection, and returns their
@@ -393,7 +393,7 @@ class SessionTable:
         touched = [session for session in self._sessions.values() if session.shards & shards]
         dropped = 0
         for session in touched:
-            self.unclaim(session, shards)
+            self.remove_shards(session, shards)
             dropped += self.drop_idle(session)
         return dropped
 

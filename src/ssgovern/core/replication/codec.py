@@ -22,7 +22,7 @@ from ssgovern.core.replication.messages import (
     Mismatch,
     ShardEntry,
 )
-from ssgovern.core.replication.runs import Held, ReceivedRun, decode_held, decode_runs
+from ssgovern.core.replication.runs import ReceivedRun, RunAck, decode_run_acks, decode_runs
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.wire.codec import MALFORMED
@@ -95,7 +95,7 @@ class PeerBatch(NamedTuple):
     node_epoch: int
     messages: list[Message]
     runs: list[ReceivedRun]
-    held: list[Held]
+    held: list[RunAck]
 
 
 def decode_batch(source: NodeId, body: bytes) -> PeerBatch:
@@ -141,7 +141,7 @@ def decode_batch(source: NodeId, body: bytes) -> PeerBatch:
     for fenced in batch.fenced:
         shard, epoch = _checked(fenced.shard, fenced.epoch)
         messages.append(Fenced(shard, source, epoch))
-    return PeerBatch(node_epoch, messages, decode_runs(batch.runs), decode_held(batch.held))
+    return PeerBatch(node_epoch, messages, decode_runs(batch.runs), decode_run_acks(batch.held))
 
 
 def _append_to_wire(message: AppendEntries) -> bytes:

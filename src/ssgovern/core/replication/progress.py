@@ -111,7 +111,7 @@ class ReplicaProgress:
         else:
             self.probed = prev_revision
 
-    def on_held(self, held: int) -> None:
+    def on_run_ack(self, held: int) -> None:
         """Record that the replica's log matches ours up to `held`."""
         self.answered = True
         self.confirmed = True

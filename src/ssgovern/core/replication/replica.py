@@ -123,7 +123,7 @@ class ReplicaLog:
         return None if self._cut > self.persisted else self._synced
 
     @property
-    def persist_mark(self) -> int:
+    def write_number(self) -> int:
         """The sequence number of the latest write (`Persist` effect) that this replica has
         requested.
         """
@@ -171,7 +171,7 @@ class ReplicaLog:
         """Accept a run that continues this log in the promised epoch; return the entries to apply.
 
         This is a faster form of `on_append` that creates no effect objects. The driver must write
-        `entries` as if they were the `Persist` numbered `persist_mark`, acknowledge them, and then
+        `entries` as if they were the `Persist` numbered `write_number`, acknowledge them, and then
         apply the returned entries. If the result is None, nothing has changed, and the driver must
         pass the run to `on_append`.
         """

@@ -372,7 +372,7 @@ class ReplicatedPrimary:
             # Ignore the response: a replica cannot hold more entries than this primary has sent.
             self._story.append(f"node {event.source} claims {event.held}, tail is {self.tail}")
             return []
-        progress.on_held(event.held)
+        progress.on_run_ack(event.held)
         effects: list[Effect] = []
         committed = self._advance()
         if committed:
@@ -389,7 +389,7 @@ class ReplicatedPrimary:
             effects.append(self._pending_change)
         return effects
 
-    def on_held(
+    def on_run_ack(
         self, source: NodeId, node_epoch: int, epoch: int, held: int, version: int
     ) -> Sequence[Proposal] | None:
         """Handle an in-sync replica's acknowledgement; return the proposals that it commits.

@@ -4,9 +4,9 @@ A replica is in step if it has been sent every entry that was sent to any replic
 
 A batch of writes touches many shards with one to three entries each, so throughput depends on the
 cost per shard. A run keeps that cost low: it is a plain tuple in memory and a fixed header on the
-wire, and needs no message or effect objects. Its acknowledgement, `Held`, is just as small.
+wire, and needs no message or effect objects. Its acknowledgement, `RunAck`, is just as small.
 
-A run means the same as the general message `AppendEntries`, and a `Held` the same as `Appended`.
+A run means the same as the general message `AppendEntries`, and a `RunAck` the same as `Appended`.
 Whenever the fast path cannot handle one of them, it is converted to that general message.
 
     runs    u16 shard | u16 count | u32 epoch | u64 after | u64 committed
@@ -42,7 +42,7 @@ that position, and needs no acknowledgement.
 """
 type ReceivedRun = tuple[ShardId, int, int, int, list[LogEntry]]
 """A decoded `Run`. The same entry objects go to the shard's log and to the WAL."""
-type Held = tuple[ShardId, int, int, int]
+type RunAck = tuple[ShardId, int, int, int]
 """A replica's acknowledgement of a run.
 
 The fields are the shard, the epoch, the last revision that is on the replica's disk, and the
@@ -51,7 +51,7 @@ version of the shard's row in the replica's shard map.
 
 _RUN: Final = struct.Struct("<HHIQQ")
 _LENGTH: Final = struct.Struct("<I")
-_HELD: Final = struct.Struct("<HIQQ")
+_RUN_ACK: Final = struct.Struct("<HIQQ")
 _EPOCH_MAX: Final = limits.EPOCH_MAX
 _REVISION_MAX: Final = limits.REVISION_MAX
 _ENTRIES_MAX: Final = limits.BATCH_ENTRIES_MAX
@@ -65,9 +65,9 @@ def append_of(source: NodeId, run: Run) -> AppendEntries:
     return AppendEntries(shard, source, epoch, LogPosition(epoch, after), entries, committed)
 
 
-def appended_of(source: NodeId, node_epoch: int, held: Held) -> Appended:
-    """Expand the compact acknowledgement `held` into a full `Appended` message."""
-    shard, epoch, revision, version = held
+def appended_of(source: NodeId, node_epoch: int, ack: RunAck) -> Appended:
+    """Expand the compact acknowledgement `ack` into a full `Appended` message."""
+    shard, epoch, revision, version = ack
     return Appended(shard, source, node_epoch, epoch, revision, version)
 
 
@@ -133,22 +133,22 @@ def decode_runs(encoded: bytes) -> list[ReceivedRun]:
     return runs
 
 
-def encode_held(held: Iterable[Held]) -> bytes:
+def encode_run_acks(acks: Iterable[RunAck]) -> bytes:
     """Encode acknowledgements."""
-    return b"".join(starmap(_HELD.pack, held))
+    return b"".join(starmap(_RUN_ACK.pack, acks))
 
 
-def decode_held(encoded: bytes) -> list[Held]:
+def decode_run_acks(encoded: bytes) -> list[RunAck]:
     """Decode acknowledgements. Raises RemoteProtocolError."""
-    count, rest = divmod(len(encoded), _HELD.size)
+    count, rest = divmod(len(encoded), _RUN_ACK.size)
     if rest:
         raise RemoteProtocolError("an acknowledgement is cut short")
     if count > _ITEMS_MAX:
         raise RemoteProtocolError(f"a batch of {count} acknowledgements", limit=_ITEMS_MAX)
-    held: list[Held] = list(_HELD.iter_unpack(encoded))
-    for shard, epoch, revision, _ in held:
+    acks: list[RunAck] = list(_RUN_ACK.iter_unpack(encoded))
+    for shard, epoch, revision, _ in acks:
         if shard >= SHARDS or epoch > _EPOCH_MAX or revision > _REVISION_MAX:
             raise RemoteProtocolError(
                 f"shard {shard}: an acknowledgement of {epoch}/{revision} is out of range"
             )
-    return held
+    return acks

@@ -26,7 +26,7 @@ from ssgovern.model import Instance
 from ssgovern.model.hosts import Address, without_brackets
 from ssgovern.model.instance import version_of
 from ssgovern.sdk.calls.plans import DEFAULT_CALL, DEFAULT_EJECTION, Destination
-from ssgovern.sdk.calls.records.counts import MARK, MARK_HEADER
+from ssgovern.sdk.calls.records.counts import FAILURE_MARK, FAILURE_MARK_HEADER
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.selection.balancing import NEAR_INSTANCES_MIN, WARMUP_FLOOR, Upstream
 from ssgovern.sdk.calls.selection.routing import LaneMap
@@ -39,8 +39,11 @@ _CONNECT_S = 2.0
 _UNLIMITED = 1 << 30
 _HEAVIEST = 10_000
 """Envoy's weights are whole numbers, whose sum must fit 32 bits."""
-MARKED_RESPONSE: Resource = {"name": MARK_HEADER, "present_match": True}
-_MARKED_BY_DEFAULT: Resource = {"name": MARK_HEADER, "string_match": {"exact": MARK}}
+MARKED_RESPONSE: Resource = {"name": FAILURE_MARK_HEADER, "present_match": True}
+_MARKED_BY_DEFAULT: Resource = {
+    "name": FAILURE_MARK_HEADER,
+    "string_match": {"exact": FAILURE_MARK},
+}
 _FAILED_RESPONSE: Resource = {"name": ":status", "range_match": {"start": 500, "end": 600}}
 _HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 _SOCKET_MATCH = "envoy.transport_socket_match"

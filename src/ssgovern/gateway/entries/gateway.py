@@ -47,7 +47,7 @@ from ssgovern.gateway.entries.listeners import (
     listeners_of,
 )
 from ssgovern.gateway.entries.route_index import IndexedRoute, routing_fields
-from ssgovern.sdk.calls.records.counts import MARK_HEADER
+from ssgovern.sdk.calls.records.counts import FAILURE_MARK_HEADER
 from ssgovern.sdk.rules.language import entries as meaning
 from ssgovern.sdk.rules.language.model import (
     ALWAYS,
@@ -133,7 +133,7 @@ def compile_gateway(
         "vhost_header": HOST_HEADER,
         "ignore_port_in_host_matching": True,
         "response_headers_to_add": [header_option("server", "envoy")],
-        "response_headers_to_remove": [MARK_HEADER],
+        "response_headers_to_remove": [FAILURE_MARK_HEADER],
         "request_headers_to_remove": [
             *(HOST_HEADER, PATH_HEADER, IGNORED_HEADER, BROWSER_HEADER),
             *guard.table.get("request_headers_to_remove", ()),

@@ -154,20 +154,21 @@ class GovernedCall(LimitedRequest):
     """
 
     __slots__ = (
+        "_advertised_timeout_s",
         "_attempt_s",
         "_circuit",
         "_context",
         "_destination",
         "_ejection",
         "_error",
+        "_failure_mark",
         "_has_rare_headers",
         "_idempotent",
         "_identity",
         "_inherited",
         "_is_ended",
-        "_is_loading",
+        "_is_in_flight",
         "_is_traced_elsewhere",
-        "_mark",
         "_own_deadline_s",
         "_parent",
         "_permit",
@@ -175,7 +176,7 @@ class GovernedCall(LimitedRequest):
         "_plan",
         "_replayable",
         "_retry_after_s",
-        "_route",
+        "_route_label",
         "_routes",
         "_stalled",
         "_started_s",
@@ -186,7 +187,6 @@ class GovernedCall(LimitedRequest):
         "_tried",
         "_unanswered_class",
         "_version",
-        "_waits_s",
         "mirror",
         "timeout_s",
         "upstream",
@@ -199,8 +199,8 @@ class GovernedCall(LimitedRequest):
     """
     timeout_s: float | None
     """The time that the present attempt may take."""
-    _waits_s: float | None
-    """The time that the callee is told: `timeout_s` before `take_over_deadline`."""
+    _advertised_timeout_s: float | None
+    """The time that the callee is told: `timeout_s` before `detach_inherited_deadline`."""
     _own_deadline_s: float
     """The deadline by rules and arguments. `_deadline_s` includes that of the served request."""
     mirror: Upstream | None
@@ -234,7 +234,7 @@ class GovernedCall(LimitedRequest):
         self._target = target
         self._runtime = runtime = target.runtime
         self._facts = facts
-        self._route = route or facts.rpc or template_of(facts.path)
+        self._route_label = route or facts.rpc or template_of(facts.path)
         self._idempotent = idempotent
         self._replayable = replayable
         self._taken = []
@@ -243,13 +243,16 @@ class GovernedCall(LimitedRequest):
         self._unanswered_class = NO_ANSWER
         self._retry_after_s = 0.0
         self._error = self._version = self._traceparent = ""
-        self._is_ended = self._is_loading = self._has_rare_headers = False
-        self._is_traced_elsewhere, self._mark = False, ""
-        self.ticket = self.refusal = self.mirror = self.timeout_s = self._waits_s = None
+        self._is_ended = self._is_in_flight = self._has_rare_headers = False
+        self._is_traced_elsewhere, self._failure_mark = False, ""
+        self.ticket = self.refusal = self.mirror = self.timeout_s = self._advertised_timeout_s = (
+            None
+        )
         self._circuit = self._stalled = self._streaming_from = None
 
         self._context = context = CURRENT.get()
-        # A block may be the commit of work that was already done, so it runs however late it is.
+        # A block of code under `ssgovern.guard` ignores the request's deadline, because it may
+        # commit work that is already done.
         self._inherited = None if target.form == "block" else context.deadline
         identity = context.identity
         if identity is None or not identity.name:
@@ -310,7 +313,7 @@ class GovernedCall(LimitedRequest):
 
     # --- the deadline of the request that is being served ----------------------------------
 
-    def take_over_deadline(self) -> float | None:
+    def detach_inherited_deadline(self) -> float | None:
         """Leave the served request's deadline out of the present attempt's `timeout_s`.
 
         That deadline ends with the request's response, but a library's time-out cannot be taken
@@ -425,7 +428,7 @@ class GovernedCall(LimitedRequest):
             if rule.level == "method":
                 # A guessed route keeps names such as /users/ann apart, and none would ever fail
                 # often enough.
-                key = f"{facts.method} {facts.rpc or group.pattern_of(facts) or self._route}"
+                key = f"{facts.method} {facts.rpc or group.pattern_of(facts) or self._route_label}"
             circuit = group.circuits.get(key) or group.add(key)
             permit = circuit.permit
             if not permit and not rule.probe.http:
@@ -484,7 +487,7 @@ class GovernedCall(LimitedRequest):
     def _start_attempt(self, upstream: Upstream, probe_permit: int, now_s: float) -> None:
         self.upstream = upstream
         upstream.in_flight += 1
-        self._is_loading = True
+        self._is_in_flight = True
         self._version = version_of(upstream.instance)
         self._attempt_s = now_s
         circuit = self._ejection.circuits.get(upstream.id)
@@ -497,7 +500,7 @@ class GovernedCall(LimitedRequest):
         left_s = self._deadline_s - now_s
         if self._plan.attempt_timeout_s < left_s:
             left_s = self._plan.attempt_timeout_s
-        self.timeout_s = self._waits_s = None if left_s == inf else left_s
+        self.timeout_s = self._advertised_timeout_s = None if left_s == inf else left_s
 
     # --- headers ---------------------------------------------------------------------------
 
@@ -513,8 +516,8 @@ class GovernedCall(LimitedRequest):
             headers.append(self._identity.header)
         if key := member_key(self._runtime.cluster_id(), self._target.name):
             headers.append((MEMBER_HEADER, key))
-        if self._waits_s is not None:
-            left_ms = floor(self._waits_s * 1000.0 + _ROUNDING_MS)
+        if self._advertised_timeout_s is not None:
+            left_ms = floor(self._advertised_timeout_s * 1000.0 + _ROUNDING_MS)
             headers.append(("ssg-timeout", str(max(1, min(left_ms, _TIMEOUT_MS_MAX)))))
         if self._has_rare_headers:
             headers += self._rare_headers()
@@ -594,7 +597,7 @@ class GovernedCall(LimitedRequest):
             target.usual_s += (runtime.clock() - self._attempt_s - target.usual_s) / 8.0
             if self.upstream.distrust > 0:
                 self.upstream.distrust -= 1
-        self._mark = mark
+        self._failure_mark = mark
         if status in target.plain_statuses and not mark:
             # Breakers and retries ignore this status, so skip the lock and let `end` record it.
             self._status = status
@@ -656,7 +659,7 @@ class GovernedCall(LimitedRequest):
                 self.refusal = self._without_instance(found)
                 return
             self._status, self._error, self.mirror = 0, "", None
-            self._retry_after_s, self._mark = 0.0, ""
+            self._retry_after_s, self._failure_mark = 0.0, ""
             self._start_attempt(
                 target.pool_of(found, self._plan, now_s).pick(facts), NO_PERMIT, now_s
             )
@@ -676,10 +679,10 @@ class GovernedCall(LimitedRequest):
             now_s = runtime.clock()
             if self._streaming_from is not None:
                 self._streaming_from.streams -= 1
-            if self._is_loading:
+            if self._is_in_flight:
                 self._count_attempt(now_s)
-            if self._status and self._is_loading:
-                self._is_loading = False
+            if self._status and self._is_in_flight:
+                self._is_in_flight = False
                 self.upstream.in_flight -= 1
                 if self._circuit is not None:
                     self._circuit.record_success(self._permit, now_s)
@@ -704,15 +707,15 @@ class GovernedCall(LimitedRequest):
         report, target, facts = self._context.on_call_outcome, self._target, self._facts
         if report is not None and not target.is_outside:
             error = self._error if self.refusal is None else "unsent"
-            call = target.name, facts.method, self._route
-            report(contexts.CallOutcome(*call, self._status, error, bool(self._mark)))
+            call = target.name, facts.method, self._route_label
+            report(contexts.CallOutcome(*call, self._status, error, bool(self._failure_mark)))
 
     def _end_unanswered(self, now_s: float) -> int:
         """End a call that was refused, failed or was cancelled; return its status class."""
         if self.ticket is not None:
             self._refund()
-        if self._is_loading:
-            self._is_loading = False
+        if self._is_in_flight:
+            self._is_in_flight = False
             self.upstream.in_flight -= 1
         if (circuit := self._circuit) is not None:
             # A cancellation counts against the callee only if the call was already too slow.
@@ -732,7 +735,7 @@ class GovernedCall(LimitedRequest):
 
     def _on_outcome(self, status: int, error: str) -> float | None:
         with self._runtime.lock:
-            is_final, is_answered = self._error or not self._is_loading, self._status
+            is_final, is_answered = self._error or not self._is_in_flight, self._status
             self._status, self._error = status, error
             if is_final:
                 return None
@@ -746,13 +749,13 @@ class GovernedCall(LimitedRequest):
             circuit, self._circuit = self._circuit, None
             if circuit is not None:
                 group = circuit.group
-                failed = group.is_failure(status, error, self._mark)
+                failed = group.is_failure(status, error, self._failure_mark)
                 took_s = now_s - self._attempt_s
                 if took_s < FAIR_ATTEMPT_S and self._is_cut_short(error, now_s):
                     circuit.abandon(self._permit)
                 else:
                     circuit.record(self._permit, failed or took_s > group.slow_s, now_s)
-            is_named = self._mark and "marked" in self._plan.retry.on
+            is_named = self._failure_mark and "marked" in self._plan.retry.on
             if not is_answered and (error or is_named or status in self._plan.retry_statuses):
                 pause_s = self._maybe_plan_retry(now_s)
                 if pause_s is not None:
@@ -793,7 +796,7 @@ class GovernedCall(LimitedRequest):
             elif is_cut_short or error == "cancelled":
                 circuit.abandon(permit)
             else:
-                failed = group.is_failure(status, error, self._mark)
+                failed = group.is_failure(status, error, self._failure_mark)
                 circuit.record(permit, failed, now_s)
 
     def _is_cut_short(self, error: str, now_s: float) -> bool:
@@ -844,14 +847,14 @@ class GovernedCall(LimitedRequest):
             calls, retries = self._target.retries.totals(now_s)
             if not policy.budget or retries + 1 > max(RETRIES_MIN, policy.budget * calls):
                 return None
-            self._target.retries.marked += 1
+            self._target.retries.hits += 1
 
         key = self._series(STATUS_CLASSES.get(self._status, NO_ANSWER), RETRIED_SIDE)
         self._runtime.counts.add(key, now_s - self._attempt_s)
         self._count_attempt(now_s)
         self._tried += (self.upstream.id,)
         self._has_rare_headers = True
-        self._is_loading = False
+        self._is_in_flight = False
         self.upstream.in_flight -= 1
         return pause_s
 
@@ -908,9 +911,9 @@ class GovernedCall(LimitedRequest):
         return (
             facts.caller,
             self._target.name,
-            self._route,
+            self._route_label,
             facts.method,
-            marked(outcome_class) if self._mark else outcome_class,
+            marked(outcome_class) if self._failure_mark else outcome_class,
             facts.lane,
             self._version,
             side,
@@ -918,7 +921,7 @@ class GovernedCall(LimitedRequest):
 
     def _count_attempt(self, now_s: float) -> None:
         outcome_class = STATUS_CLASSES.get(self._status, self._unanswered_class)
-        if self._mark:
+        if self._failure_mark:
             outcome_class = marked(outcome_class)
         key = self._facts.caller, self._target.name, self.upstream.id, self._version, outcome_class
         self._runtime.counts.add_attempt(key, now_s - self._attempt_s)

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from math import inf
 
-from ssgovern.sdk.calls.records.counts import MARK
+from ssgovern.sdk.calls.records.counts import FAILURE_MARK
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.matching import compile_match, compile_matched_pattern
 from ssgovern.sdk.rules.language.model import BreakerRule
@@ -25,41 +25,39 @@ NO_PERMIT = 0
 
 
 class SlidingCount:
-    """Counts the calls of the last `within_s` seconds, and how many of them were marked.
+    """Counts the calls of the last `within_s` seconds, and the hits among them.
 
-    A breaker marks failed calls, and the retry budget marks retries.
+    For a breaker, a hit is a failed call. For the retry budget, it is a retry.
 
     To count a call, first call `advance` if `slice_ends_s` has passed, then increment `calls` and
-    perhaps `marked`. Callers inline these steps for speed, because every governed call performs
+    perhaps `hits`. Callers inline these steps for speed, because every governed call performs
     them several times.
     """
 
-    __slots__ = ("_past", "_slice_starts_s", "calls", "marked", "slice_ends_s", "within_s")
+    __slots__ = ("_past", "_slice_starts_s", "calls", "hits", "slice_ends_s", "within_s")
 
     def __init__(self, within_s: float) -> None:
         self.within_s = within_s
-        self.calls = self.marked = 0
-        """The number of calls, and of marked calls, in the current time slice of the window."""
+        self.calls = self.hits = 0
+        """The number of calls, and of hits, in the current time slice of the window."""
         self._slice_starts_s = self.slice_ends_s = -inf
         self._past: deque[tuple[float, int, int]] = deque(maxlen=SLICES)
 
     def totals(self, now_s: float) -> tuple[int, int]:
-        """Return how many calls are in the window, and how many of them are marked (as failed, for
-        a breaker).
-        """
+        """Return the number of calls in the window, and of hits."""
         if now_s >= self.slice_ends_s:
             self.advance(now_s)
-        calls, marked = self.calls, self.marked
-        for starts_s, slice_calls, slice_marked in self._past:
+        calls, hits = self.calls, self.hits
+        for starts_s, slice_calls, slice_hits in self._past:
             if starts_s > now_s - self.within_s:
                 calls += slice_calls
-                marked += slice_marked
-        return calls, marked
+                hits += slice_hits
+        return calls, hits
 
     def advance(self, now_s: float) -> None:
         """Start the next slice."""
-        self._past.append((self._slice_starts_s, self.calls, self.marked))
-        self.calls = self.marked = 0
+        self._past.append((self._slice_starts_s, self.calls, self.hits))
+        self.calls = self.hits = 0
         self._slice_starts_s, self.slice_ends_s = now_s, now_s + self.within_s / SLICES
 
 
@@ -138,7 +136,7 @@ class Circuit:
             if now_s >= window.slice_ends_s:
                 window.advance(now_s)
             window.calls += 1
-            window.marked += 1
+            window.hits += 1
             self._in_a_row += 1
             if (reason := self._why_open(now_s)) and self.group.may_open():
                 if now_s - self._closed_at_s > self.group.rule.longest_s:
@@ -230,7 +228,9 @@ class BreakerGroup:
             return error in self.errors
         if mark and self.rule.failure.marked:
             return True
-        return status in self.statuses or (mark == MARK and self.rule.failure.is_marked_by_default)
+        return status in self.statuses or (
+            mark == FAILURE_MARK and self.rule.failure.is_marked_by_default
+        )
 
     def configure(self, rule: BreakerRule) -> None:
         """Apply new settings. Circuits keep their counts and their state."""

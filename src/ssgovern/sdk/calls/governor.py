@@ -244,7 +244,7 @@ class Governor:
         external, services = [], []
         for host, follower in self._followers.items():
             subject = follower and follower.subject
-            if isinstance(subject, CallTarget) and not subject.is_external:
+            if isinstance(subject, CallTarget) and not subject.is_passthrough:
                 services.append(host)
             elif follower is None or follower.ready.done():
                 external.append(host)

@@ -1,4 +1,4 @@
-"""Reads the names that callers use: which service, host or block each one means. Pure."""
+"""Reads the names that callers use: a service, a host or a guarded block of code. Pure."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ssgovern.model import DEFAULT_GROUP, check_name
 
 SERVICES_VARIABLE = "SS_GOVERN_SERVICES"
 BLOCK = "block "
-"""Precedes the name of a guarded block. No host has a space."""
+"""Precedes the name of a block of code under `ssgovern.guard`. No host has a space."""
 GROUP_SEPARATOR = "@@"
 
 NameForm = Literal["label", "dotted", "with-port", "block"]

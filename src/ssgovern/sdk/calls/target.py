@@ -70,8 +70,8 @@ class CallTarget:
         "entrances",
         "form",
         "instances",
-        "is_external",
         "is_outside",
+        "is_passthrough",
         "key_names",
         "lanes",
         "limits",
@@ -95,7 +95,7 @@ class CallTarget:
         self.name = name
         self.runtime = runtime
         self.form = form
-        self.is_external = True
+        self.is_passthrough = True
         """Whether calls pass untouched, because the name has neither instances nor rules."""
         self.is_outside = False
         """Whether calls go to the host that they name, and not to an instance."""
@@ -120,7 +120,7 @@ class CallTarget:
         self.set_rules(NO_RULES)
 
     def __repr__(self) -> str:
-        state = "external" if self.is_external else f"instances={len(self.instances)}"
+        state = "external" if self.is_passthrough else f"instances={len(self.instances)}"
         return f"<CallTarget {self.name} {state}>"
 
     # --- for hooks -------------------------------------------------------------------------
@@ -237,14 +237,14 @@ class CallTarget:
         was_outside = self.is_outside
         match self.form:
             case "label":
-                self.is_external &= not (self._is_listed or has_rules)
+                self.is_passthrough &= not (self._is_listed or has_rules)
             case "dotted":
                 self.is_outside = not self._is_listed
-                self.is_external = not (self._is_listed or has_rules)
+                self.is_passthrough = not (self._is_listed or has_rules)
             case "with-port":
-                self.is_outside, self.is_external = True, self._is_listed or not has_rules
+                self.is_outside, self.is_passthrough = True, self._is_listed or not has_rules
             case "block":
-                self.is_outside, self.is_external = True, False
+                self.is_outside, self.is_passthrough = True, False
         if self.is_outside != was_outside:
             itself = Upstream(Instance("", self.name, 0), -inf, is_outside=True)
             itself.address = self.name

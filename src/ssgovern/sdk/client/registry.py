@@ -804,8 +804,8 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
                     key, instance_id, deadline(), any_owner=True, if_revision=revision
                 )
             # Do not remove an instance that was registered again during the drain. This client owns
-            # the instance, so it can tell that from its own record of registrations (`_holdings`),
-            # and needs no revision check on the node.
+            # the instance, so it can tell that from its own record of registrations, and
+            # needs no revision check on the node.
             held = self._owned_instances.held(key, instance_id)
             if held is not None and held.status in (Status.UP, Status.STARTING):
                 return None

@@ -26,7 +26,7 @@ from yarl import URL
 
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
-from ssgovern.sdk.calls.records.counts import MARK_HEADER
+from ssgovern.sdk.calls.records.counts import FAILURE_MARK_HEADER
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.aiohttp_connector import limit_idle_time
 from ssgovern.sdk.hooks.attempts import AsyncAttempts
@@ -162,7 +162,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         if deadlines.remove(task, None) is None:
             task.uncancel()
         self.status, self.retry_after = response.status, response.headers.get("retry-after")
-        self.mark = response.headers.get(MARK_HEADER, "")
+        self.failure_mark = response.headers.get(FAILURE_MARK_HEADER, "")
         return response
 
     def _aim(self, upstream: Upstream) -> None:

@@ -18,7 +18,7 @@ from ssgovern.sdk.calls.context import (
 )
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.limiters.waiting import wait
-from ssgovern.sdk.calls.records.counts import MARK, MARK_HEADER
+from ssgovern.sdk.calls.records.counts import FAILURE_MARK, FAILURE_MARK_HEADER
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.hooks import cors
 from ssgovern.sdk.hooks.facts import LazyFacts, raw_header
@@ -44,7 +44,7 @@ _BODIES = frozenset(
 _DISCONNECTS = ("ClientDisconnect", "ClientDisconnected")
 """The errors by which Starlette and servers report that the caller has left."""
 _HANDSHAKES = {"websocket.accept": 101, "websocket.close": 403}
-_MARK = MARK_HEADER.encode(), MARK.encode()
+_MARK = FAILURE_MARK_HEADER.encode(), FAILURE_MARK.encode()
 _INTERNAL_ERROR = 1011
 """The code with which a server closes a WebSocket because of its own fault."""
 

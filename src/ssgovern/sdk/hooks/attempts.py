@@ -61,7 +61,7 @@ class AsyncAttempts:
         """Make a governed call and return its response, or raise the client library's error."""
         name, governor = self._services.get(host, host), self._governor
         exchange.target = target = governor.targets.get(name) or await governor.find(name)
-        if target.is_external:
+        if target.is_passthrough:
             return await self._pass_untouched(name, exchange)
 
         call = target.begin(
@@ -149,7 +149,7 @@ class BlockingAttempts:
         """Make a governed call and return its response, or raise the client library's error."""
         name = self._services.get(host, host)
         exchange.target = target = self._governor.target(name) or self._governor.find_blocking(name)
-        if target.is_external:
+        if target.is_passthrough:
             return self._pass_untouched(name, exchange)
 
         call = target.begin(
@@ -231,7 +231,7 @@ def _note(error: Exception, explanation: str) -> None:
 def _pause_after_answer(exchange: Exchange[Response], call: GovernedCall) -> float | None:
     if exchange.status is None:
         return None
-    return call.answered(exchange.status, exchange.retry_after, mark=exchange.mark)
+    return call.answered(exchange.status, exchange.retry_after, mark=exchange.failure_mark)
 
 
 def _pause_after(

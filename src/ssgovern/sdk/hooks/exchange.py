@@ -51,7 +51,7 @@ class Exchange[Response](LazyFacts):
     """The HTTP status of the last response; None if it is known only when a stream ends."""
     retry_after: str | None = None
     """The header `Retry-After` of the last response. Set with `status`."""
-    mark = ""
+    failure_mark = ""
     """The header by which the callee has marked the last response as failed. Set with `status`."""
     may_stream = True
     """Whether the body of the last response may still be arriving.

@@ -14,7 +14,7 @@ from typing import Any
 
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
-from ssgovern.sdk.calls.records.counts import MARK_HEADER
+from ssgovern.sdk.calls.records.counts import FAILURE_MARK_HEADER
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,
@@ -96,16 +96,16 @@ class _Deadline(dict[str, float | None]):
 class _Attempt:
     """A request and the transport that will send it. Call `release` when both are done with."""
 
-    __slots__ = ("lease", "request", "transport")
+    __slots__ = ("borrowed", "request", "transport")
 
     def __init__(self, request: Any) -> None:
         self.request = request
         self.transport: Any = None
-        self.lease: InstancePool[Any] | None = None
+        self.borrowed: InstancePool[Any] | None = None
 
     def release(self) -> None:
-        if self.lease is not None:
-            self.lease.users.discard(self)
+        if self.borrowed is not None:
+            self.borrowed.users.discard(self)
 
 
 class _HttpxExchange(Exchange[Any]):
@@ -210,10 +210,10 @@ class _HttpxExchange(Exchange[Any]):
         transport = transports.given(request.url, self.target.name)
         if transport is None:
             self._shares_pool = False
-            attempt.lease = transports.pools.lease(
+            attempt.borrowed = transports.pools.borrow(
                 self._host, self.target, upstream, policy, attempt
             )
-            transport = attempt.lease.pool
+            transport = attempt.borrowed.pool
         attempt.transport = transports.aim(transport, outgoing, upstream)
         return attempt
 
@@ -221,11 +221,11 @@ class _HttpxExchange(Exchange[Any]):
         """Record what the head of an attempt's response says."""
         self.status = response.status_code
         self.retry_after = response.headers.get("retry-after") if response.is_error else None
-        self.mark = response.headers.get(MARK_HEADER, "")
+        self.failure_mark = response.headers.get(FAILURE_MARK_HEADER, "")
         version = response.extensions.get("http_version")
-        if attempt.lease is not None and version == b"HTTP/2":
-            self._setup.transports.keep_http2(attempt.lease)
-        elif attempt.lease is None and version == b"HTTP/1.1":
+        if attempt.borrowed is not None and version == b"HTTP/2":
+            self._setup.transports.keep_http2(attempt.borrowed)
+        elif attempt.borrowed is None and version == b"HTTP/1.1":
             # The application's transport has TLS settings of its own, which probes need too.
             stream = response.extensions.get("network_stream")
             if stream is not None and (tls := stream.get_extra_info("ssl_object")) is not None:
@@ -437,8 +437,8 @@ def _leave_cancelled(transports: HttpxTransports, attempt: _Attempt) -> None:
     Leaked connections would fill the pool until every call to the instance times out.
     """
     attempt.release()
-    if attempt.lease is not None and transports.has_leaked(attempt.lease):
-        transports.pools.retire(attempt.lease)
+    if attempt.borrowed is not None and transports.has_leaked(attempt.borrowed):
+        transports.pools.retire(attempt.borrowed)
 
 
 async def _close_unused(transports: HttpxTransports) -> None:

@@ -91,19 +91,19 @@ class HttpxTransports:
         request.url = url.copy_with(host=upstream.host, port=upstream.port)
         return transport
 
-    def has_leaked(self, lease: InstancePool[Any]) -> bool:
+    def has_leaked(self, borrowed: InstancePool[Any]) -> bool:
         """Whether more of an instance's connections are busy than calls use them."""
-        connections = lease.pool._pool.connections
+        connections = borrowed.pool._pool.connections
         busy = sum(
             not (connection.is_idle() or connection.is_closed()) for connection in connections
         )
-        return busy > len(lease.users)
+        return busy > len(borrowed.users)
 
-    def keep_http2(self, lease: InstancePool[Any]) -> None:
+    def keep_http2(self, borrowed: InstancePool[Any]) -> None:
         """Give the longer idle time to those connections that have negotiated HTTP/2."""
-        for connection in lease.pool._pool.connections:
+        for connection in borrowed.pool._pool.connections:
             if isinstance(inner := getattr(connection, "_connection", None), self._http2):
-                inner._keepalive_expiry = lease.policy.idle_limit_s(is_lasting=True)
+                inner._keepalive_expiry = borrowed.policy.idle_limit_s(is_lasting=True)
 
     def _is_standard(self, transport: Any) -> bool:
         """Whether this is the library's network transport, neither subclassed nor patched."""

@@ -29,7 +29,7 @@ _threads = threading.BoundedSemaphore(SENDING_THREADS_MAX)
 
 async def send_within(exchange: AsyncExchange[Response], call: GovernedCall) -> Response:
     """Make one attempt. A missed deadline raises an error caused by `DeadlineExceededError`."""
-    left_s = call.take_over_deadline()
+    left_s = call.detach_inherited_deadline()
     if left_s is None:
         return await exchange.send(call)
     scope = asyncio.timeout(None)
@@ -58,7 +58,7 @@ def send_within_blocking(exchange: BlockingExchange[Response], call: GovernedCal
     """
     if not (call.inherits_deadline and _may_outlive(call) and _threads.acquire(blocking=False)):
         return exchange.send(call)
-    left_s = call.take_over_deadline()
+    left_s = call.detach_inherited_deadline()
     if left_s is None:
         _threads.release()
         return exchange.send(call)

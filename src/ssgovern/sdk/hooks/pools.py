@@ -76,7 +76,7 @@ class InstancePools[Pool]:
         self._forget()
         _all.add(self)
 
-    def lease(
+    def borrow(
         self,
         origin: str,
         target: CallTarget,
@@ -134,7 +134,7 @@ class InstancePools[Pool]:
         """Retire the pools of instances that are no longer listed, and close the unused ones."""
         # Defer the work, because doing it now could deadlock. Our caller may hold the governor's
         # lock, and we would then take this object's lock. Another thread can take them in the
-        # opposite order. While it holds this object's lock in `lease`, the garbage collector may
+        # opposite order. While it holds this object's lock in `borrow`, the garbage collector may
         # end an abandoned call, and ending a call takes the governor's lock.
         asyncio.get_running_loop().call_soon(self._retire_unlisted, target, addresses)
 
@@ -173,14 +173,14 @@ class InstancePools[Pool]:
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
 
-    def retire(self, lease: InstancePool[Pool]) -> None:
+    def retire(self, borrowed: InstancePool[Pool]) -> None:
         """Stop giving a pool to new requests. Later requests to its instance get a new pool."""
         with self._lock:
             for service in self._services.values():
                 for pools in service.by_address.values():
-                    if lease in pools:
-                        pools.remove(lease)
-                        self.retired.append(lease)
+                    if borrowed in pools:
+                        pools.remove(borrowed)
+                        self.retired.append(borrowed)
 
     def take_unused(self) -> list[Pool]:
         """Return the retired pools that have no user, for the caller to close."""

@@ -20,7 +20,7 @@ from urllib3.exceptions import ConnectTimeoutError, ProxyError, ReadTimeoutError
 
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
-from ssgovern.sdk.calls.records.counts import MARK_HEADER
+from ssgovern.sdk.calls.records.counts import FAILURE_MARK_HEADER
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.attempts import BlockingAttempts
 from ssgovern.sdk.hooks.exchange import (
@@ -156,7 +156,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
             stream=bool(self._options.get("stream")),
         )
         self.status, self.retry_after = response.status_code, response.headers.get("retry-after")
-        self.mark = response.headers.get(MARK_HEADER, "")
+        self.failure_mark = response.headers.get(FAILURE_MARK_HEADER, "")
         return response
 
     def discard(self, response: requests.Response) -> None:
@@ -245,15 +245,15 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
             _warn_once(type(inner).__qualname__)
             return _sent(inner, outgoing, options, stream=stream)
         make_aimable(inner)
-        lease = pools.lease(self.host, self.target, upstream, policy, outgoing)
-        token = AIM.set(PoolTarget(self._url.hostname or "", upstream, lease.pool))
+        borrowed = pools.borrow(self.host, self.target, upstream, policy, outgoing)
+        token = AIM.set(PoolTarget(self._url.hostname or "", upstream, borrowed.pool))
         try:
             return _sent(inner, outgoing, options, stream=stream)
         finally:
             AIM.reset(token)
             # Release the pool even if the body is still streaming. Closing the pool does not break
             # the stream, because urllib3 closes only idle connections.
-            lease.users.discard(outgoing)
+            borrowed.users.discard(outgoing)
             if pools.retired:
                 for manager in pools.take_unused():
                     close_manager(manager)

@@ -16,7 +16,7 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 from ssgovern.sdk.calls.context import CARRIED, CURRENT, opentelemetry_parent
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.limiters.waiting import wait_blocking
-from ssgovern.sdk.calls.records.counts import MARK, MARK_HEADER
+from ssgovern.sdk.calls.records.counts import FAILURE_MARK, FAILURE_MARK_HEADER
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.hooks import cors
 from ssgovern.sdk.hooks.facts import LazyFacts, header_text
@@ -62,7 +62,7 @@ class _WsgiRequest(LazyFacts):
         if "opentelemetry.trace" in sys.modules:
             self.admission.has_other_span |= opentelemetry_parent() is not None
         if self.admission.context.marks and rest:
-            rest = ([*rest[0], (MARK_HEADER, MARK)], *rest[1:])
+            rest = ([*rest[0], (FAILURE_MARK_HEADER, FAILURE_MARK)], *rest[1:])
         self._write = self._start_response(status, *rest, **named)
         return self.write
 

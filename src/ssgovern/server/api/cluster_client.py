@@ -102,7 +102,7 @@ class ClusterClient:
             self._check_open()
             if self._relay is None:
                 relay = self._connect()
-                relay._session._nodes.spread.local = node
+                relay._session._nodes.ranking.local = node
                 relay._watches.view_of = view_of
                 await relay.open()
                 relay._session.introduce(roles=RELAY_ROLE)

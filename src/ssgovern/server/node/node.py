@@ -352,7 +352,7 @@ class Node:
         own = OwnNode(self.membership.identity.node_id, Address(host, port), self.server.attach)
         client._session._nodes.links.own_node = own
         client._session._nodes.warns_of_waiting = False
-        client._session._nodes.spread.uses_home = False
+        client._session._nodes.ranking.uses_home = False
         # It follows for all of the node's clients, which have their own limits.
         client._watches.watches_max = math.inf
         return client
@@ -662,7 +662,7 @@ class Node:
         """
         now_ms = asyncio.get_running_loop().time() * 1000.0
         self.registry.sessions.start(now_ms)
-        self.registry.claim_shards(self.host.primaries, now_ms)
+        self.registry.become_primary(self.host.primaries, now_ms)
         if self._config.durability_interval_ms:
             # In this mode writes are acknowledged before the fsync, so a power cut may have lost
             # the latest registrations of any session.

@@ -32,10 +32,10 @@ _THIS_MACHINE = (ip_address("127.0.0.1"), ip_address("::1"))
 class CheckRunner(Protocol):
     """Runs the checks of the shards that this node leads; see `capabilities.checks`."""
 
-    def claim(self, shard: ShardId) -> None:
+    def on_became_primary(self, shard: ShardId) -> None:
         """Start running a shard's checks, as its new primary."""
 
-    def unclaim(self, shard: ShardId) -> None:
+    def on_lost_primary(self, shard: ShardId) -> None:
         """Stop running a shard's checks."""
 
     def follow(self, state: ShardState) -> None:

@@ -239,7 +239,7 @@ class Leases:
         """
         if lease.in_flight or lease.id in state.owned or self._table.find(lease.id) is not lease:
             return False
-        self._table.unclaim(lease, 1 << state.shard)
+        self._table.remove_shards(lease, 1 << state.shard)
         return self._table.drop_idle(lease)
 
 

@@ -99,10 +99,10 @@ class Followers(Protocol):
 class PrimaryObserver(Protocol):
     """A capability's service that has work to do in the shards that this node leads."""
 
-    def claim(self, shard: ShardId) -> None:
+    def on_became_primary(self, shard: ShardId) -> None:
         """Start working for a shard. All entries of earlier primaries have been applied."""
 
-    def unclaim(self, shard: ShardId) -> None:
+    def on_lost_primary(self, shard: ShardId) -> None:
         """Stop working for a shard, which this node may never have led."""
 
 
@@ -168,7 +168,7 @@ class RegistryService:
         self.primary_observers: list[PrimaryObserver] = []
         self.check_policy = TargetPolicy()
         self.instance_bytes_max = limits.INSTANCE_BYTES_DEFAULT
-        self.claimed_ms: dict[ShardId, float] = {}
+        self.primary_since_ms: dict[ShardId, float] = {}
         """When this node last became the primary of each shard."""
         self.sessions = sessions
         sessions.describe = self._origin_of
@@ -285,7 +285,7 @@ class RegistryService:
             if self._pending_ends.by_shard:
                 self._end_first(session.id, shard)
             if not session.shards >> shard & 1:
-                self.sessions.claim(session, 1 << shard)
+                self.sessions.add_shards(session, 1 << shard)
         self.registrations += 1
         return self._proposer.propose(shard, record, waiter)
 
@@ -312,7 +312,7 @@ class RegistryService:
         if self._pending_ends.by_shard:
             self._end_first(session.id, shard)
         if not session.shards >> shard & 1:
-            self.sessions.claim(session, 1 << shard)
+            self.sessions.add_shards(session, 1 << shard)
 
     def _admit_checks(
         self, key: ServiceKey, instance: model_pb2.Instance, sender: Sender | None
@@ -535,7 +535,7 @@ class RegistryService:
         if session is None:
             session = self.sessions.open(session_id, now_ms)
             session.ended = True
-        self.sessions.claim(session, 1 << shard)
+        self.sessions.add_shards(session, 1 << shard)
 
     def claim(
         self, session: ServerSession, request: native_pb2.ClaimRequest
@@ -560,7 +560,7 @@ class RegistryService:
         shards = dict.fromkeys(shard_of(*key) for key, _ in claims)
         for shard in shards:
             self._end_first(session.id, shard)
-        self.sessions.claim(session, mask_of(shards))
+        self.sessions.add_shards(session, mask_of(shards))
         response = native_pb2.ClaimResponse()
         for key, claim in claims:
             shard = shard_of(*key)
@@ -665,7 +665,7 @@ class RegistryService:
 
     # --- gaining and losing shards ---------------------------------------------------------
 
-    def claim_shards(self, shards: Iterable[ShardId], now_ms: float) -> int:
+    def become_primary(self, shards: Iterable[ShardId], now_ms: float) -> int:
         """Take over session expiry in shards of which this node became primary.
 
         Every session that owns instances in them gets a full TTL, connected or not. Returns the
@@ -675,11 +675,11 @@ class RegistryService:
         count = 0
         for shard in shards:
             state = self._states[shard]
-            self.claimed_ms[shard] = now_ms
+            self.primary_since_ms[shard] = now_ms
             if self.check_runner is not None:
-                self.check_runner.claim(shard)
+                self.check_runner.on_became_primary(shard)
             for observer in self.primary_observers:
-                observer.claim(shard)
+                observer.on_became_primary(shard)
             for session_id in state.owned:
                 lease_ms = state.lease_ms(session_id)
                 session = table.find(session_id)
@@ -701,20 +701,20 @@ class RegistryService:
                     table.renew(session, now_ms)
                     if session.is_lease:
                         table.extend(session, lease_ms)
-                table.claim(session, 1 << shard)
+                table.add_shards(session, 1 << shard)
                 count += 1
         return count
 
-    def unclaim_shards(self, shards: Iterable[ShardId]) -> None:
+    def lose_primary(self, shards: Iterable[ShardId]) -> None:
         """Stop expiring sessions in shards of which this node is no longer primary."""
         leaving = list(shards)
         for shard in leaving:
             self._pending_ends.drop(shard)
             if self.check_runner is not None:
-                self.check_runner.unclaim(shard)
+                self.check_runner.on_lost_primary(shard)
             for observer in self.primary_observers:
-                observer.unclaim(shard)
-        self.sessions.unclaim_all(mask_of(leaving))
+                observer.on_lost_primary(shard)
+        self.sessions.remove_shards_from_all(mask_of(leaving))
 
     def drop_shard(self, shard: ShardId) -> None:
         """Forget the state of a shard that left this node.
@@ -722,7 +722,7 @@ class RegistryService:
         Its subscriptions are kept but receive no pushes. In particular, subscribers are not told
         that their services are empty.
         """
-        self.unclaim_shards((shard,))
+        self.lose_primary((shard,))
         self._replace(ShardState(shard, make_part))
 
     def adopt_shard(self, shard: ShardId, state: ShardState) -> None:

@@ -208,16 +208,16 @@ class Condition(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., any: _Optional[bool] = ..., none: _Optional[bool] = ..., or_joins: _Optional[bool] = ...) -> None: ...
 
 class RegisterRequest(_message.Message):
-    __slots__ = ("registrations", "lease", "tell_before", "reach")
+    __slots__ = ("registrations", "lease", "return_previous", "reach")
     REGISTRATIONS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
-    TELL_BEFORE_FIELD_NUMBER: _ClassVar[int]
+    RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     REACH_FIELD_NUMBER: _ClassVar[int]
     registrations: _containers.RepeatedCompositeFieldContainer[Registration]
     lease: Lease
-    tell_before: bool
+    return_previous: bool
     reach: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
-    def __init__(self, registrations: _Optional[_Iterable[_Union[Registration, _Mapping]]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ...) -> None: ...
+    def __init__(self, registrations: _Optional[_Iterable[_Union[Registration, _Mapping]]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., return_previous: _Optional[bool] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ...) -> None: ...
 
 class Lease(_message.Message):
     __slots__ = ("session_id", "session_secret", "ttl_ms")
@@ -268,13 +268,13 @@ class RegisterResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[RegisterResult, _Mapping]]] = ...) -> None: ...
 
 class DeregisterRequest(_message.Message):
-    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "lease", "tell_before", "audited", "author", "is_lost")
+    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "lease", "return_previous", "audited", "author", "is_lost")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     ANY_OWNER_FIELD_NUMBER: _ClassVar[int]
     IF_REVISION_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
-    TELL_BEFORE_FIELD_NUMBER: _ClassVar[int]
+    RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     AUDITED_FIELD_NUMBER: _ClassVar[int]
     AUTHOR_FIELD_NUMBER: _ClassVar[int]
     IS_LOST_FIELD_NUMBER: _ClassVar[int]
@@ -283,11 +283,11 @@ class DeregisterRequest(_message.Message):
     any_owner: bool
     if_revision: int
     lease: Lease
-    tell_before: bool
+    return_previous: bool
     audited: bool
     author: str
     is_lost: bool
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., audited: _Optional[bool] = ..., author: _Optional[str] = ..., is_lost: _Optional[bool] = ...) -> None: ...
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., return_previous: _Optional[bool] = ..., audited: _Optional[bool] = ..., author: _Optional[str] = ..., is_lost: _Optional[bool] = ...) -> None: ...
 
 class DeregisterResponse(_message.Message):
     __slots__ = ("epoch", "revision", "removed", "before", "may_return", "stays_disabled")
@@ -306,14 +306,14 @@ class DeregisterResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., removed: _Optional[bool] = ..., before: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ..., may_return: _Optional[bool] = ..., stays_disabled: _Optional[bool] = ...) -> None: ...
 
 class UpdateRequest(_message.Message):
-    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "change", "lease", "tell_before", "audited", "author")
+    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "change", "lease", "return_previous", "audited", "author")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     ANY_OWNER_FIELD_NUMBER: _ClassVar[int]
     IF_REVISION_FIELD_NUMBER: _ClassVar[int]
     CHANGE_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
-    TELL_BEFORE_FIELD_NUMBER: _ClassVar[int]
+    RETURN_PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     AUDITED_FIELD_NUMBER: _ClassVar[int]
     AUTHOR_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
@@ -322,10 +322,10 @@ class UpdateRequest(_message.Message):
     if_revision: int
     change: InstanceChange
     lease: Lease
-    tell_before: bool
+    return_previous: bool
     audited: bool
     author: str
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[InstanceChange, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., audited: _Optional[bool] = ..., author: _Optional[str] = ...) -> None: ...
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[InstanceChange, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., return_previous: _Optional[bool] = ..., audited: _Optional[bool] = ..., author: _Optional[str] = ...) -> None: ...
 
 class InstanceChange(_message.Message):
     __slots__ = ("weight", "status", "out_of_service", "metadata_set", "metadata_remove", "metadata_clear", "reset", "mark_kept_ms")

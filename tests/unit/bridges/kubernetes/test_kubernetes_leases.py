@@ -15,7 +15,7 @@ from ssgovern.bridges.kubernetes.syncing import EVERY_SERVICE, PersistentSide
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
 from ssgovern.bridges.migrate.mirror import PutCopy
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.registrations.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseRegistrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 
@@ -29,7 +29,9 @@ def test_a_copy_is_unhealthy_without_its_sync(tmp_path: Path) -> None:
         client: ClusterClient = served.node.cluster_client
         ours = PersistentSide(client, "default", "default", ttl_s=2, timeout_s=30)
         key = ServiceKey("default", "default", "orders")
-        await Registrar(client, timeout_ms=30_000).register(key, instance_to_wire(stored), None)
+        await LeaseRegistrar(client, timeout_ms=30_000).register(
+            key, instance_to_wire(stored), None
+        )
 
         async def sync(**changes: Any) -> tuple[bool, float]:
             original = replace(pod, instance=replace(pod.instance, **changes))

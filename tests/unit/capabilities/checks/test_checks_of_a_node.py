@@ -17,7 +17,7 @@ from ssgovern.core.registry.health import full_checks
 from ssgovern.core.replication.proposals import NO_WAITER
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import SessionId, shard_of
-from ssgovern.sdk.client.registrations.registrar import LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseGrant, LeaseRegistrar
 from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.pb.model_pb2 import (
@@ -34,7 +34,7 @@ def ttl(seconds: int = 5, **fields: Any) -> model_pb2.Check:
     return model_pb2.Check(id="ttl", interval_ms=seconds * 1000, **fields)
 
 
-async def stored(registrar: Registrar) -> model_pb2.Instance:
+async def stored(registrar: LeaseRegistrar) -> model_pb2.Instance:
     found = await registrar.find(ORDERS, "a")
     assert found is not None
     return found
@@ -45,7 +45,7 @@ def test_a_ttl_check_decides_health_whoever_owns_the_instance(owner: str) -> Non
     """An instance is healthy while its check is reported, and unhealthy after a silent TTL."""
 
     async def body(stage: Stage) -> None:
-        registrar = Registrar(stage.node.cluster_client)
+        registrar = LeaseRegistrar(stage.node.cluster_client)
         wanted = instance(checks=[ttl()], persistent=owner == "nobody")
         if owner == "session":
             await (await stage.client("s")).register("a", checks=[ttl()])
@@ -70,7 +70,7 @@ def test_repeated_reports_do_not_fill_the_log() -> None:
     """An unchanged report writes nothing, and a changing output only a few entries."""
 
     async def body(stage: Stage) -> None:
-        registrar = Registrar(stage.node.cluster_client)
+        registrar = LeaseRegistrar(stage.node.cluster_client)
         await registrar.register(ORDERS, instance(checks=[ttl()], persistent=True), None)
 
         async def entries_of(outputs: list[str]) -> int:
@@ -93,7 +93,7 @@ def test_only_existing_ttl_checks_can_be_reported(tmp_path: Path) -> None:
     """An unknown instance or check is not found, and a probed check takes no report."""
 
     async def body(stage: Stage) -> None:
-        registrar = Registrar(stage.node.cluster_client)
+        registrar = LeaseRegistrar(stage.node.cluster_client)
         tcp = model_pb2.Check(id="tcp", kind=CHECK_KIND_TCP, interval_ms=60_000)
         tcp.target = f"127.0.0.1:{stage.ready.port}"
         await (await stage.client("s")).register("a", host="127.0.0.1", checks=[tcp])
@@ -123,7 +123,7 @@ def test_a_persistent_instance_that_keeps_failing_is_removed_after_its_own_time(
     """`remove_after_ms` counts from when a check turned critical; without it the instance stays."""
 
     async def body(stage: Stage) -> None:
-        registrar = Registrar(stage.node.cluster_client)
+        registrar = LeaseRegistrar(stage.node.cluster_client)
         check = ttl(20, state=CHECK_STATE_PASSING)
         for name, after_ms in (("a", 30_000), ("b", 0)):
             wanted = instance(name, checks=[check], persistent=True, remove_after_ms=after_ms)
@@ -145,11 +145,11 @@ def test_a_restarted_node_waits_for_clients_to_find_it() -> None:
     async def first(runtime: SimRuntime) -> None:
         async with serving(config_of("/data"), runtime) as stage:
             wanted = instance(checks=[ttl(state=CHECK_STATE_PASSING)], persistent=True)
-            await Registrar(stage.node.cluster_client).register(ORDERS, wanted, None)
+            await LeaseRegistrar(stage.node.cluster_client).register(ORDERS, wanted, None)
 
     async def second(runtime: SimRuntime) -> None:
         async with serving(config_of("/data"), runtime) as stage:
-            registrar = Registrar(stage.node.cluster_client)
+            registrar = LeaseRegistrar(stage.node.cluster_client)
             await asyncio.sleep(check_limits.CHECK_FAILOVER_GRACE_MS / 1000.0)
             assert not (await stored(registrar)).unhealthy
             await asyncio.sleep(2.0)
@@ -163,7 +163,7 @@ def test_a_report_that_follows_an_expiry_in_flight_wins() -> None:
 
     async def body(stage: Stage) -> None:
         registrar, service = (
-            Registrar(stage.node.cluster_client),
+            LeaseRegistrar(stage.node.cluster_client),
             stage.node.server.services["checks"],
         )
         wanted = instance(checks=[ttl(state=CHECK_STATE_PASSING)], persistent=True)
@@ -188,7 +188,7 @@ def test_a_stalled_node_fails_no_check(stall_s: float) -> None:
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
-            registrar = Registrar(stage.node.cluster_client)
+            registrar = LeaseRegistrar(stage.node.cluster_client)
             wanted = instance(checks=[ttl(2, state=CHECK_STATE_PASSING)], persistent=True)
             await registrar.register(ORDERS, wanted, None)
             states.append((await stored(registrar)).unhealthy)

@@ -94,11 +94,11 @@ def test_leases_are_counted_among_the_sessions_of_a_shard(table: SessionTable) -
     other = table.open_lease(session_of("m"), 0.0, 10_000)
     session = table.open(session_of("s"), 0.0)
     for server_session in (lease, other, session):
-        table.claim(server_session, 0b1)
+        table.add_shards(server_session, 0b1)
     assert (table.counts.per_shard[0], table.counts.leases) == (3, 2)
     table.end(other)
     assert (table.counts.per_shard[0], table.counts.leases) == (2, 1)
-    assert table.unclaim_all(0b1) == 2
+    assert table.remove_shards_from_all(0b1) == 2
     assert (table.counts.per_shard[0], table.counts.leases) == (0, 0)
 
 
@@ -111,7 +111,7 @@ def test_leases_cut_off_at_one_moment_are_held() -> None:
     table.tick(0.0)
     for number in range(40):
         lease = table.open_lease(session_of(f"l{number}"), 500.0 * number, 30_000)
-        table.claim(lease, 0b1)
+        table.add_shards(lease, 0b1)
     ended_leases = run(table, 0.0, 60_000)
     assert (ended_leases, table.held) == ([], 40)
     table.validate()
@@ -122,7 +122,7 @@ def test_healthy_sessions_do_not_mask_mass_lease_expiry() -> None:
     table = protected()
     table.tick(0.0)
     for number in range(10):
-        table.claim(table.open_lease(session_of(f"l{number}"), 0.0, 5_000), 0b1)
+        table.add_shards(table.open_lease(session_of(f"l{number}"), 0.0, 5_000), 0b1)
     sessions = [table.open(session_of(f"s{number}"), 0.0, 0b1) for number in range(100)]
     now = 0.0
     while now < 8_000:
@@ -138,7 +138,7 @@ def test_held_leases_do_not_delay_a_sessions_expiry() -> None:
     table = protected()
     table.tick(0.0)
     for number in range(20):
-        table.claim(table.open_lease(session_of(f"l{number}"), 0.0, 5_000), 0b1)
+        table.add_shards(table.open_lease(session_of(f"l{number}"), 0.0, 5_000), 0b1)
     dying = table.open(session_of("dying"), 0.0, 0b1)
     living = [table.open(session_of(f"s{number}"), 0.0, 0b1) for number in range(9)]
     now, gone = 0.0, []
@@ -158,7 +158,7 @@ def test_few_of_either_kind_are_judged_together() -> None:
     table = protected(sessions_min=8)
     table.tick(0.0)
     for number in range(6):
-        table.claim(table.open_lease(session_of(f"l{number}"), 0.0, 5_000), 0b1)
+        table.add_shards(table.open_lease(session_of(f"l{number}"), 0.0, 5_000), 0b1)
         table.open(session_of(f"s{number}"), 0.0, 0b1)
     assert run(table, 0.0, 8_000) == []
     assert table.held == 12
@@ -169,7 +169,7 @@ def test_a_held_lease_expires_after_the_hold_time() -> None:
     table = protected(hold_ms=3_000)
     table.tick(0.0)
     for number in range(10):
-        table.claim(table.open_lease(session_of(f"l{number}"), 0.0, 5_000), 0b1)
+        table.add_shards(table.open_lease(session_of(f"l{number}"), 0.0, 5_000), 0b1)
     assert len(run(table, 0.0, 8_000 + 3 * TICK)) == 10
     assert table.held == 0
 

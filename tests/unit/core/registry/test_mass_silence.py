@@ -69,7 +69,7 @@ class Cluster:
             table.attach(session, cast("Connection", object()), 0.0)
         else:
             session = table.open_lease(session_id, 0.0, ttl_ms)
-        table.claim(session, 1 << number % 256)
+        table.add_shards(session, 1 << number % 256)
         origin = ClientOrigin(f"m{machine}", str(number), f"z{machine // 2 % 3}", kind, via_node)
         self.clients[session] = Client(origin, table, session, self.rng.uniform(0, interval_ms))
 

@@ -158,8 +158,8 @@ def test_slow_ticks_are_no_stall(table: SessionTable, clock: Clock) -> None:
 def test_claims_are_counted_per_shard(table: SessionTable) -> None:
     """A session counts once in each shard it has claimed, until it ends."""
     session = table.open(session_of("a"), 0.0, shards=0b101)
-    table.claim(session, 0b110)
-    table.claim(session, 0b110)
+    table.add_shards(session, 0b110)
+    table.add_shards(session, 0b110)
     assert list(shards_of(session.shards)) == [0, 1, 2]
     assert table.counts.per_shard[:4] == [1, 1, 1, 0]
     table.end(session)

@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 from ssgovern import limits
 from ssgovern.core.replication.messages import ShardEntry
 from ssgovern.core.replication.runs import (
-    Held,
     Run,
-    decode_held,
+    RunAck,
+    decode_run_acks,
     decode_runs,
-    encode_held,
     encode_run,
+    encode_run_acks,
 )
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.errors import RemoteProtocolError
@@ -52,9 +52,9 @@ def test_runs_survive_the_wire(sent: list[Run]) -> None:
 
 
 @given(st.lists(st.tuples(shards, epochs, revisions, revisions), max_size=4))
-def test_acknowledgements_survive_the_wire(sent: list[Held]) -> None:
+def test_acknowledgements_survive_the_wire(sent: list[RunAck]) -> None:
     """An answer decodes to the acknowledgements that it was made of."""
-    assert decode_held(encode_held(sent)) == sent
+    assert decode_run_acks(encode_run_acks(sent)) == sent
 
 
 @given(runs())
@@ -88,11 +88,11 @@ BAD_RUNS = {
     "runs": header() * (limits.REPLICATION_BATCH_MESSAGES_MAX + 1),
 }
 BAD_ANSWERS = {
-    "shard": encode_held([(ShardId(SHARDS), 1, 1, 1)]),
-    "epoch": encode_held([(ShardId(1), limits.EPOCH_MAX + 1, 1, 1)]),
-    "revision": encode_held([(ShardId(1), 1, limits.REVISION_MAX + 1, 1)]),
-    "short": encode_held([(ShardId(1), 1, 1, 1)])[:-1],
-    "count": encode_held([(ShardId(1), 1, 1, 1)]) * (limits.REPLICATION_BATCH_MESSAGES_MAX + 1),
+    "shard": encode_run_acks([(ShardId(SHARDS), 1, 1, 1)]),
+    "epoch": encode_run_acks([(ShardId(1), limits.EPOCH_MAX + 1, 1, 1)]),
+    "revision": encode_run_acks([(ShardId(1), 1, limits.REVISION_MAX + 1, 1)]),
+    "short": encode_run_acks([(ShardId(1), 1, 1, 1)])[:-1],
+    "count": encode_run_acks([(ShardId(1), 1, 1, 1)]) * (limits.REPLICATION_BATCH_MESSAGES_MAX + 1),
 }
 
 
@@ -107,4 +107,4 @@ def test_runs_beyond_a_limit_are_rejected(name: str) -> None:
 def test_answers_beyond_a_limit_are_rejected(name: str) -> None:
     """A malformed answer is the peer's error."""
     with pytest.raises(RemoteProtocolError):
-        decode_held(BAD_ANSWERS[name])
+        decode_run_acks(BAD_ANSWERS[name])

@@ -29,7 +29,7 @@ def outside(host: str = HOST, everywhere: str = "", **rules: str) -> Ruled:
 
 def test_an_outside_host_obeys_only_its_own_rules() -> None:
     """It gets no time-out of `*`, no retry that nobody asked for, and none of our headers."""
-    assert outside(everywhere="{timeout: 1s}").target.is_external
+    assert outside(everywhere="{timeout: 1s}").target.is_passthrough
     ruled = outside(everywhere="{timeout: 1s}", limit="{rate: 1/s}")
     call = ruled.begin()
     assert (call.upstream.is_outside, call.timeout_s, call.headers()) == (True, None, [])
@@ -39,7 +39,7 @@ def test_an_outside_host_obeys_only_its_own_rules() -> None:
     assert outside(call="{retry: {attempts: 2}}").begin().answered(503) is not None
 
     ruled.target.set_rules(NO_RULES)
-    assert ruled.target.is_external
+    assert ruled.target.is_passthrough
 
 
 def test_a_breaker_of_the_default_level_opens_for_an_outside_host() -> None:
@@ -53,11 +53,11 @@ def test_a_breaker_of_the_default_level_opens_for_an_outside_host() -> None:
 def test_a_name_with_instances_is_no_outside_host() -> None:
     """A dotted name becomes a service, and a URL with a port passes untouched."""
     dotted, ported = outside(limit="{rate: 1/s}"), outside("orders:8000", limit="{rate: 1/s}")
-    assert not ported.target.is_external
+    assert not ported.target.is_passthrough
     for ruled in (dotted, ported):
         ruled.list("a")
     assert [dotted.call() for _ in range(3)] == ["a"] * 3
-    assert ported.target.is_external
+    assert ported.target.is_passthrough
     dotted.list([])
     assert dotted.call() == "!empty"
 

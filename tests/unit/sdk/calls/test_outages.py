@@ -190,7 +190,7 @@ def test_a_call_in_flight_is_freed_from_the_deadline_of_an_answered_request() ->
         call = ruled.begin()
     finally:
         CURRENT.reset(token)
-    assert call.take_over_deadline() == pytest.approx(0.5)
+    assert call.detach_inherited_deadline() == pytest.approx(0.5)
     assert (call.timeout_s, dict(call.headers())["ssg-timeout"]) == (10.0, "500")
     assert call.inherits_deadline
     admission.end(202)

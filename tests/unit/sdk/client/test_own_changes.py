@@ -22,7 +22,7 @@ async def led_elsewhere(stage: ClusterStage, registry: ssgovern.Registry) -> tup
         [told_by] = stage.cluster.followers_of(ORDERS)
     [service] = led_by(stage, told_by % 3 + 1)
     # Otherwise the client would follow the service on the primary of its instance.
-    registry._session._nodes.spread.avoid(NodeId(told_by % 3 + 1), now(), math.inf)
+    registry._session._nodes.ranking.avoid(NodeId(told_by % 3 + 1), now(), math.inf)
     return told_by, service.service
 
 

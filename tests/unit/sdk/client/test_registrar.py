@@ -21,7 +21,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import Instance, LogPosition, ServiceKey, shard_of
-from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, LeaseRegistrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import error_to_wire, instance_to_wire, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -31,7 +31,7 @@ from ssgovern_sim.world.runtime import SimRuntime
 LEASE = LeaseGrant(secret_of("lease"), 4000)
 OTHER = LeaseGrant(secret_of("other"), 4000)
 
-Body = Callable[[Stage, ssgovern.Registry, Registrar], Coroutine[Any, Any, None]]
+Body = Callable[[Stage, ssgovern.Registry, LeaseRegistrar], Coroutine[Any, Any, None]]
 
 
 def instance(name: str, **fields: Any) -> model_pb2.Instance:
@@ -39,10 +39,10 @@ def instance(name: str, **fields: Any) -> model_pb2.Instance:
 
 
 @asynccontextmanager
-async def registrar_at(address: str, runtime: Any) -> AsyncIterator[Registrar]:
+async def registrar_at(address: str, runtime: Any) -> AsyncIterator[LeaseRegistrar]:
     cluster_client = ClusterClient(lambda: ssgovern.connect(address, runtime=runtime))
     try:
-        yield Registrar(cluster_client)
+        yield LeaseRegistrar(cluster_client)
     finally:
         await cluster_client.close()
 
@@ -73,7 +73,7 @@ async def ids(registry: ssgovern.Registry, key: ServiceKey = ORDERS) -> list[str
 def test_a_lease_lives_as_long_as_it_is_renewed() -> None:
     """A leased instance remains while renewed and is removed one TTL after the last renewal."""
 
-    async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         kept = await registrar.register(ORDERS, instance("a"), LEASE)
         assert kept.instance_id == "a"
         for _ in range(5):
@@ -93,7 +93,7 @@ def test_a_lease_lives_as_long_as_it_is_renewed() -> None:
 def test_a_lease_outlives_the_client() -> None:
     """A leased instance remains after the client that registered it closes."""
 
-    async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         async with registrar_at(
             f"127.0.0.1:{stage.ready.port}", runtime=registry._runtime
         ) as other:
@@ -108,7 +108,7 @@ def test_a_lease_outlives_the_client() -> None:
 def test_only_the_owner_may_change_it() -> None:
     """An operator can change a leased instance, but the holder of another lease cannot."""
 
-    async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         await registrar.register(ORDERS, instance("a"), LEASE)
         change = native_pb2.InstanceChange(weight=7.0)
         with pytest.raises(NotOwnerError):
@@ -133,10 +133,10 @@ def test_a_restart_gives_every_lease_its_own_time() -> None:
     """After a restart a lease gets its own full TTL, not the session TTL."""
     lease = LeaseGrant(secret_of("long"), 20_000)
 
-    async def before(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def before(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         await registrar.register(ORDERS, instance("a"), lease)
 
-    async def after(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def after(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         await asyncio.sleep(18.0)
         assert await ids(registry) == ["a"]
         await asyncio.sleep(3.0)
@@ -148,12 +148,12 @@ def test_a_restart_gives_every_lease_its_own_time() -> None:
 def test_a_persistent_instance_needs_no_owner() -> None:
     """An instance registered without a lease stays registered and healthy without any client."""
 
-    async def before(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def before(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         await registrar.register(ORDERS, instance("p", ephemeral=False), None)
         with pytest.raises(InvalidArgumentError):
             await registrar.register(ORDERS, instance("e"), None)
 
-    async def after(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def after(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         await asyncio.sleep(30.0)
         [found] = await registry.get(ORDERS.service, group=ORDERS.group)
         assert (found.id, found.healthy, found.lease_ms) == ("p", True, 0)
@@ -164,7 +164,7 @@ def test_a_persistent_instance_needs_no_owner() -> None:
 def test_a_persistent_instance_of_a_lease_that_ended_is_unhealthy() -> None:
     """A persistent instance becomes unhealthy when its lease expires."""
 
-    async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         await registrar.register(ORDERS, instance("p", ephemeral=False), LEASE)
         await asyncio.sleep(5.0)
         [found] = await registry.get(ORDERS.service, group=ORDERS.group)
@@ -197,7 +197,7 @@ def test_renewals_need_one_request_for_each_primary() -> None:
 
     for next_nodes, requests_max in ((3, 3), (2, 5)):
         (cluster := Cluster()).next_nodes = next_nodes
-        outcomes = asyncio.run(Registrar(cluster).renew_all([(key, LEASE) for key in keys]))
+        outcomes = asyncio.run(LeaseRegistrar(cluster).renew_all([(key, LEASE) for key in keys]))
         assert outcomes == [4000] * len(keys)
         assert cluster.requests <= requests_max
 
@@ -206,7 +206,7 @@ def test_many_are_renewed_at_once() -> None:
     """Each lease in a batch has its own outcome: renewed, unknown or rejected."""
     forged = native_pb2.Renewal(session_id=LEASE.id, session_secret=OTHER.secret)
 
-    async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         await registrar.register(ORDERS, instance("a"), LEASE)
         await registrar.register(BILLING, instance("b"), OTHER)
         wanted = [(ORDERS, LEASE), (ORDERS, OTHER), (BILLING, OTHER)]
@@ -246,7 +246,7 @@ def test_a_secret_is_not_shown() -> None:
 def test_a_drain_removes_the_instance_unless_it_was_replaced(replaced: bool) -> None:
     """The instance is out of traffic during the wait, and a successor with its id stays."""
 
-    async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, registrar: LeaseRegistrar) -> None:
         await registrar.register(ORDERS, instance("a"), LEASE)
 
         async def wait(position: LogPosition) -> ssgovern.Delivery:

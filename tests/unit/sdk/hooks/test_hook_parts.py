@@ -117,9 +117,9 @@ def test_a_new_list_does_not_wait_for_the_pools_under_the_lock() -> None:
         return upstream.id
 
     pools = InstancePools(make, closed.append)
-    pools.lease("orders", ruled.target, upstreams["a"], DEFAULT_POLICY, None).users.clear()
+    pools.borrow("orders", ruled.target, upstreams["a"], DEFAULT_POLICY, None).users.clear()
     arguments = ("orders", ruled.target, upstreams["b"], DEFAULT_POLICY, None)
-    thread = threading.Thread(target=pools.lease, args=arguments)
+    thread = threading.Thread(target=pools.borrow, args=arguments)
     thread.start()
     assert is_leasing.wait(10.0)
 

@@ -505,7 +505,7 @@ def test_a_write_only_client_sees_only_its_own_instances() -> None:
         others = await changed("a")
         assert {field.name for field, _ in others.ListFields()} == {"id", "revision"}
         assert (await changed("b")).host
-        assert await refused(changed("a", tell_before=True)) is ErrorCode.PERMISSION_DENIED
+        assert await refused(changed("a", return_previous=True)) is ErrorCode.PERMISSION_DENIED
 
     simulate(body)
 

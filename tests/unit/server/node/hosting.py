@@ -132,10 +132,10 @@ class FakeRegistry:
         self.applied += shards
         return []
 
-    def claim_shards(self, shards: Iterable[ShardId], now_ms: float) -> None:
+    def become_primary(self, shards: Iterable[ShardId], now_ms: float) -> None:
         self.began += shards
 
-    def unclaim_shards(self, shards: Iterable[ShardId]) -> None:
+    def lose_primary(self, shards: Iterable[ShardId]) -> None:
         self.ended += shards
 
     def adopt_shard(self, shard: ShardId, state: ShardState) -> None:

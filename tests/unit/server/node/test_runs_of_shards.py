@@ -10,7 +10,7 @@ from hosting import ME, OTHER, PEER, SHARD, THIRD, Hosting, body_of, row, settle
 from ssgovern import limits
 from ssgovern.core.replication.codec import PeerBatch, decode_batch, encode_short_batch
 from ssgovern.core.replication.messages import Appended, AppendEntries, Fenced, Mismatch, ShardEntry
-from ssgovern.core.replication.runs import Held, Run, encode_held, encode_run
+from ssgovern.core.replication.runs import Run, RunAck, encode_run, encode_run_acks
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId
 from ssgovern.server.node.shards.replication_sender import Outbox
 
@@ -27,8 +27,8 @@ def tell(node: Hosting, *runs: Run) -> None:
     node.host.flush()
 
 
-def answer(node: Hosting, source: NodeId, *held: Held, session: int = 1) -> None:
-    node.host.on_replication(source, encode_short_batch(session, b"", encode_held(held)))
+def answer(node: Hosting, source: NodeId, *held: RunAck, session: int = 1) -> None:
+    node.host.on_replication(source, encode_short_batch(session, b"", encode_run_acks(held)))
     node.host.flush()
 
 

@@ -233,11 +233,11 @@ def test_a_new_primary_gives_a_lease_its_own_time(rig: Rig) -> None:
     """A new primary gives a lease the full TTL stored with its instances."""
     register(rig, "l", "a", ttl_ms=20_000)
     rig.places.set(SHARD, "replica")
-    rig.registry.unclaim_shards([SHARD])
+    rig.registry.lose_primary([SHARD])
     assert rig.sessions.find(session_of("l")) is None
     run(rig, 30_000)
     rig.places.set(SHARD, "primary")
-    assert rig.registry.claim_shards([SHARD], rig.now_ms) == 1
+    assert rig.registry.become_primary([SHARD], rig.now_ms) == 1
     assert renew(rig, "l") == native_pb2.RenewResult(known=True, ttl_ms=20_000)
     run(rig, 49_750)
     assert rig.ids(ORDERS) == ["a"]
@@ -249,7 +249,7 @@ def test_only_the_primary_renews_a_lease(rig: Rig) -> None:
     """A replica answers renewals and registrations with `SHARD_MOVED`."""
     register(rig, "l", "a")
     rig.places.set(SHARD, "replica")
-    rig.registry.unclaim_shards([SHARD])
+    rig.registry.lose_primary([SHARD])
     assert renew(rig, "l").error.code == ErrorCode.SHARD_MOVED
     with pytest.raises(ShardMovedError):
         propose(rig, registration(lease_of("l"), "a"))
@@ -349,12 +349,12 @@ def test_a_lease_and_a_client_are_not_one(rig: Rig) -> None:
 def test_a_client_with_a_leases_secret_does_not_inherit_it_in_a_failover(rig: Rig) -> None:
     """A client that connected to a replica under a lease's id cannot keep its instances alive."""
     register(rig, "x", "a")
-    rig.registry.unclaim_shards([SHARD])
+    rig.registry.lose_primary([SHARD])
     lease = rig.sessions.find(session_of("x"))
     if lease is not None:
         rig.sessions.end(lease)
     client, _, _ = rig.registry.hello(session_of("x"), Wire("x"), rig.now_ms, RetryEnds(rig))
-    rig.registry.claim_shards([SHARD], rig.now_ms)
+    rig.registry.become_primary([SHARD], rig.now_ms)
     found = rig.sessions.find(session_of("x"))
     assert found is not None
     assert (found.is_lease, client.connection) == (True, None)

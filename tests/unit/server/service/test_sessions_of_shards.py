@@ -77,7 +77,7 @@ def test_a_pending_end_is_dropped_with_its_shard(rig: Rig) -> None:
     register(rig, session, "x")
     rig.places.set(SHARD, "idle")
     run(rig, 6000)
-    rig.registry.unclaim_shards([SHARD])
+    rig.registry.lose_primary([SHARD])
     rig.places.set(SHARD, "primary")
     run(rig, 7000)
     assert rig.ids(ORDERS) == ["x"]
@@ -165,7 +165,7 @@ def test_a_shard_that_arrives_brings_its_sessions(rig: Rig) -> None:
     register(rig, session, "x")
     rig.sessions.end(session)
     run(rig, 10_000)
-    assert rig.registry.claim_shards([SHARD], rig.now_ms) == 1
+    assert rig.registry.become_primary([SHARD], rig.now_ms) == 1
     run(rig, 14_500)
     assert rig.ids(ORDERS) == ["x"]
     run(rig, 15_500)
@@ -177,10 +177,10 @@ def test_a_shard_that_arrives_saves_a_session_that_had_left_this_node(rig: Rig) 
     wire = Wire("1")
     session, _, _ = rig.hello("a", wire)
     register(rig, session, "x")
-    rig.sessions.unclaim(session, 1 << SHARD)
+    rig.sessions.remove_shards(session, 1 << SHARD)
     rig.sessions.detach(session, wire, rig.now_ms)
     run(rig, 500)
-    rig.registry.claim_shards([SHARD], rig.now_ms)
+    rig.registry.become_primary([SHARD], rig.now_ms)
     run(rig, 5000)
     assert rig.ids(ORDERS) == ["x"]
     run(rig, 6500)
@@ -192,12 +192,12 @@ def test_a_shard_that_arrives_for_a_session_whose_end_failed(rig: Rig) -> None:
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     register(rig, session, "y", key=BILLING)
-    rig.sessions.unclaim(session, 1 << OTHER)
+    rig.sessions.remove_shards(session, 1 << OTHER)
     rig.full = True
     rig.tick(6000)
     rig.commit()
     rig.full = False
-    rig.registry.claim_shards([OTHER], rig.now_ms)
+    rig.registry.become_primary([OTHER], rig.now_ms)
     wire = Wire("2")
     again, _, resumed = rig.hello("a", wire)
     assert resumed
@@ -217,7 +217,7 @@ def test_shards_that_leave_take_their_claims_along(rig: Rig) -> None:
     gone_wire = gone.connection
     assert gone_wire is not None
     rig.sessions.detach(gone, gone_wire, 0)
-    rig.registry.unclaim_shards([SHARD])
+    rig.registry.lose_primary([SHARD])
     assert rig.sessions.find(gone.id) is None
     assert rig.sessions.find(stays.id) is stays
     assert (stays.shards, both.shards) == (0, 1 << OTHER)
@@ -251,7 +251,7 @@ def test_a_claim_lets_the_session_end_here(rig: Rig) -> None:
     """Claimed instances are removed when the session ends, wherever they were registered."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
-    rig.sessions.unclaim(session, 1 << SHARD)
+    rig.sessions.remove_shards(session, 1 << SHARD)
     assert claimed(rig, session, "x") == []
     rig.registry.end_session(session, log_pb2.SESSION_END_GOODBYE, RetryEnds(rig))
     rig.commit()

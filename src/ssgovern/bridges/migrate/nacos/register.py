@@ -12,7 +12,7 @@ from ssgovern.cli.doctor.bridges import REPORTS, BridgeReport, bridge_reports
 from ssgovern.errors import NotFoundError, PermissionDeniedError
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.registrations.registrar import InstanceRef, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseRegistrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 
@@ -23,7 +23,7 @@ class MoveRegister:
     """Kept in `ssg-system`, so the client needs the right `admin`."""
 
     def __init__(self, client: ClusterClient, origin: str) -> None:
-        self.client, self._registrar, self.origin = client, Registrar(client), origin
+        self.client, self._registrar, self.origin = client, LeaseRegistrar(client), origin
         self._end = f"ssg-bridges/finished-{hashlib.sha256(origin.encode()).hexdigest()[:12]}"
         """An item and not an instance, because only admins can write the items there."""
 

@@ -27,7 +27,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Instance, ServiceKey, Status, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
-from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, LeaseRegistrar
 from ssgovern.sdk.client.registrations.registration import checked
 from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.server.api.cluster_client import ClusterClient
@@ -53,7 +53,7 @@ class OurSide:
         timeout_s: float,
     ) -> None:
         self._cluster_client = cluster_client
-        self._registrar = Registrar(cluster_client, timeout_ms=round(timeout_s * 1000))
+        self._registrar = LeaseRegistrar(cluster_client, timeout_ms=round(timeout_s * 1000))
         self._namespace = namespace
         self._group = group
         self._ttl_ms = round(ttl_s * 1000)

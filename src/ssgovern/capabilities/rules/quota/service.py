@@ -94,9 +94,13 @@ class QuotaService:
 
     def _took_over_s(self, key: ServiceKey) -> float | None:
         state = self._registry.state_of(key)
-        claimed_ms = self._registry.claimed_ms.get(state.shard)
+        primary_since_ms = self._registry.primary_since_ms.get(state.shard)
         # In a shard's first epoch there was no earlier primary, so no client holds old shares.
-        return None if claimed_ms is None or state.position.epoch <= 1 else claimed_ms / 1000.0
+        return (
+            None
+            if primary_since_ms is None or state.position.epoch <= 1
+            else primary_since_ms / 1000.0
+        )
 
 
 def _check_digest(field: str, digest: bytes) -> None:

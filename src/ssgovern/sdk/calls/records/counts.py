@@ -37,11 +37,11 @@ refused it. `REFUSED` means that another rule refused or answered it.
 """
 MARKED = 10
 """Added to the class of a response below 500 that its service has marked as failed."""
-MARK_HEADER = "ssg-failed"
-MARK = "2"
+FAILURE_MARK_HEADER = "ssg-failed"
+FAILURE_MARK = "2"
 """The header's value. A service of 0.9.0 sends 1, and may also mark its callers' mistakes."""
-MARKING_PREFIX = f"{MARK}:"
-"""Begins the field `marking` in the reports of a process that sends `MARK`."""
+MARKING_PREFIX = f"{FAILURE_MARK}:"
+"""Begins the field `marking` in the reports of a process that sends `FAILURE_MARK`."""
 OWN_MARKS, OLD_MARKS = "own-marks", "old-marks"
 """The signs of a report in which a process counts failures that it has marked itself. A process of
 0.9.0 gets the second, because it may also mark its callers' mistakes.

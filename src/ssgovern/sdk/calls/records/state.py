@@ -101,7 +101,7 @@ def loads_of(guards: Iterable[ServiceGuard]) -> dict[str, float]:
 
 
 def _is_host(target: CallTarget) -> bool:
-    return target.is_external or target.is_outside
+    return target.is_passthrough or target.is_outside
 
 
 def state_of(

@@ -273,7 +273,7 @@ class ServiceFollower:
         if isinstance(watch.error, ClosedError):
             raise watch.error
         is_new = self._watches.note_refusal(watch.error.message)
-        if is_new and target.is_external and target.form != "with-port":
+        if is_new and target.is_passthrough and target.form != "with-port":
             _logger.warning("%s is treated as an external host: %s", self.key.service, watch.error)
         self._unsubscribe()
         await asyncio.sleep(RESUBSCRIBE_S if target.form == "label" else _RESUBSCRIBE_HOST_S)

@@ -94,7 +94,7 @@ class Nodes:
         self.warns_of_waiting = True
         """False for a node's client of itself, whose address cannot be wrong."""
         self.map = ClientMap()
-        self.spread = NodeRanking(hello.session_id, self.map, lambda: owned_instances().shards())
+        self.ranking = NodeRanking(hello.session_id, self.map, lambda: owned_instances().shards())
         self.links = NodeLinks(hello, runtime, self, tls, credential)
         self._claims = ShardClaims(owned_instances, self.map, runtime, self.want_map)
         self.home: NodeLink | None = None
@@ -354,7 +354,7 @@ class Nodes:
         self._foreign.clear()
         self.principal = hello.principal
         link.relays = hello.relays
-        self.spread.on_hello(link.node_id, relays=hello.relays)
+        self.ranking.on_hello(link.node_id, relays=hello.relays)
         ours = self.map.cluster_id
         if not hello.cluster_id:
             # The cluster is not founded yet, or the node has not learned its id.
@@ -484,7 +484,7 @@ class Nodes:
 
         That node probably also serves the client's subscriptions.
         """
-        best = self.spread.best([link.node_id for link in links])
+        best = self.ranking.best([link.node_id for link in links])
         return next(link for link in links if link.node_id == best)
 
     def _avoid(self, link: NodeLink) -> None:
@@ -492,7 +492,7 @@ class Nodes:
             self._consulted = None
         rng = self._runtime.rng
         now_s = asyncio.get_running_loop().time()
-        self.spread.avoid(
+        self.ranking.avoid(
             link.node_id, now_s, now_s + rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
         )
         if not self._closed:
@@ -533,7 +533,7 @@ class Nodes:
         home, holds_at = self.home, self._claims.holds_at
         if home is None or home is link or link.channel is None or not holds_at(link):
             return
-        avoided = self.spread.avoids(link.node_id, asyncio.get_running_loop().time())
+        avoided = self.ranking.avoids(link.node_id, asyncio.get_running_loop().time())
         if not avoided and not holds_at(home):
             self._make_home(link)
 

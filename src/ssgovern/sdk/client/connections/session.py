@@ -108,7 +108,7 @@ class ClientSession:
             addresses,
             hello,
             runtime=runtime,
-            # A callable, because the simulator replaces `_holdings` after construction.
+            # A callable, because the simulator replaces `_owned_instances` after construction.
             owned_instances=lambda: self._owned_instances,
             watches=watches,
             on_state=on_state,
@@ -148,15 +148,15 @@ class ClientSession:
 
     def introduce(self, *, service: ServiceKey | None = None, roles: str = "") -> None:
         """Send the nodes this program's service, or its part in enforcing rules."""
-        name, spread = "" if service is None else service.service, self._nodes.spread
+        name, ranking = "" if service is None else service.service, self._nodes.ranking
         if name and not self._owned_instances.shards():
-            spread.service = service
+            ranking.service = service
         self._links.introduce(name, roles)
 
     def passing_on(self, nodes: Collection[NodeId]) -> tuple[NodeId, list[NodeId]]:
         """Return a node that passes waits on, and those of `nodes` that need it; or 0 and none."""
         home, ready = self._nodes.home, [link.node_id for link in self._links.ready()]
-        if home is None or not (home.relays and self._nodes.spread.uses_home):
+        if home is None or not (home.relays and self._nodes.ranking.uses_home):
             return NOBODY, []
         return home.node_id, [node for node in nodes if node not in ready]
 
@@ -382,9 +382,9 @@ class ClientSession:
         links = self._links.by_node
         ready = [node for node in holders if node in links and links[node].channel is not None]
         if ready:
-            return self._nodes.spread.best(ready)
-        best = self._nodes.spread.holder(shard, asyncio.get_running_loop().time())
-        return best if best != skip or not holders else self._nodes.spread.best(holders)
+            return self._nodes.ranking.best(ready)
+        best = self._nodes.ranking.holder(shard, asyncio.get_running_loop().time())
+        return best if best != skip or not holders else self._nodes.ranking.best(holders)
 
     async def _reach(self, key: ServiceKey | None, deadline: float) -> NodeLink:
         """Wait until the connection that a request needs is ready, and return its link."""

@@ -1,7 +1,7 @@
 """Drains an instance: take it out of traffic, wait for its subscribers, then remove it.
 
 This module defines only the order of the steps. The requests themselves come from `Registry`, which
-acts as a session, or from `Registrar`, which acts as a lease.
+acts as a session, or from `LeaseRegistrar`, which acts as a lease.
 
 Invariants: an instance is removed only after every live subscriber has applied the change; an
 instance that was registered under the same id in the meantime is not removed.

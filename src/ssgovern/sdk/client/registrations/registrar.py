@@ -123,7 +123,7 @@ class InstanceRef(NamedTuple):
     """Whether the request fails if the instance is missing. Such a request is not retried."""
 
 
-class Registrar:
+class LeaseRegistrar:
     """Writes instances for lease owners and operators. Stateless; `timeout_ms` is per request.
 
     A node that acts for a client passes `reach`, the services in which that client may register,
@@ -150,7 +150,7 @@ class Registrar:
         self._admit_checks = admit_checks
 
     def __repr__(self) -> str:
-        return f"<Registrar over {self._primaries!r}>"
+        return f"<LeaseRegistrar over {self._primaries!r}>"
 
     async def register(
         self,
@@ -171,7 +171,7 @@ class Registrar:
             await self._admit_checks(instance, origin)
         # Fill the request in place, for speed. If a message is passed to a constructor, protobuf
         # copies it by encoding and parsing it.
-        request = native_pb2.RegisterRequest(tell_before=True, reach=self._reach)
+        request = native_pb2.RegisterRequest(return_previous=True, reach=self._reach)
         request.lease.SetInParent()
         if lease is not None:
             lease.to_wire(request.lease)
@@ -278,7 +278,7 @@ class Registrar:
             any_owner=target.lease is None,
             if_revision=target.revision,
             change=change,
-            tell_before=True,
+            return_previous=True,
         )
         if target.lease is not None:
             target.lease.to_wire(request.lease)
@@ -301,7 +301,7 @@ class Registrar:
             instance_id=target.id,
             any_owner=target.lease is None,
             if_revision=target.revision,
-            tell_before=True,
+            return_previous=True,
             is_lost=is_lost,
         )
         if target.lease is not None:

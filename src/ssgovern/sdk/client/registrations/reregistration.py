@@ -32,7 +32,7 @@ from ssgovern.wire.pb import native_pb2
 
 _logger = logging.getLogger("ssgovern.client")
 
-type Held = tuple[ServiceKey, str]
+type OwnedKey = tuple[ServiceKey, str]
 
 ANSWER_TIMEOUT_S = 10.0
 SPREAD_S = 1.0
@@ -218,7 +218,7 @@ class ShardClaims:
         return not any(shard in self._due for shard in shards)
 
     async def _claim_batch(
-        self, channel: Channel, claimed: list[Held], until_s: float = math.inf
+        self, channel: Channel, claimed: list[OwnedKey], until_s: float = math.inf
     ) -> None:
         request = native_pb2.ClaimRequest()
         items: dict[ServiceKey, native_pb2.Claimed] = {}
@@ -254,7 +254,7 @@ class ShardClaims:
             await self._register(channel, missing, until_s)
 
     async def _register(
-        self, channel: Channel, held: list[Held], until_s: float = math.inf
+        self, channel: Channel, held: list[OwnedKey], until_s: float = math.inf
     ) -> None:
         """Re-register instances, retrying until `until_s`; leave failures to a later claim."""
         loop = asyncio.get_running_loop()
@@ -268,10 +268,10 @@ class ShardClaims:
             _logger.warning("%d instances were not registered again yet: %s", len(held), error)
         self._make_due(shard_of(*key) for key, _ in held)
 
-    async def _register_once(self, channel: Channel, held: list[Held]) -> list[Held]:
+    async def _register_once(self, channel: Channel, held: list[OwnedKey]) -> list[OwnedKey]:
         """Register instances with their current values; return those to retry on this node."""
-        again: dict[Held, None] = {}
-        sent: dict[Held, Instance] = {}
+        again: dict[OwnedKey, None] = {}
+        sent: dict[OwnedKey, Instance] = {}
         # Encode lazily, batch by batch, so that many instances do not delay heartbeats.
         for batch in in_batches(self._owned_instances.registrations(held, sent)):
             # Skip instances that the caller has deregistered in the meantime.
@@ -290,7 +290,7 @@ class ShardClaims:
 
     async def _register_batch(
         self, channel: Channel, batch: list[native_pb2.Registration]
-    ) -> list[Held]:
+    ) -> list[OwnedKey]:
         for item in batch if self._restored_in == self._map.cluster_id else ():
             # Register only if the id is free or may be shared, because a process that replaces this
             # one may already have registered the same id. Persistent instances outlive their
@@ -312,7 +312,7 @@ class ShardClaims:
                 raise
             return held
         response = decode_or_fail(channel, native_pb2.RegisterResponse, body)
-        refused: list[Held] = []
+        refused: list[OwnedKey] = []
         for item, result in zip(batch, response.results, strict=False):
             if not result.HasField("error"):
                 continue
@@ -328,8 +328,8 @@ class ShardClaims:
         return refused
 
     async def _register_apart(
-        self, channel: Channel, held: list[Held], refusal: SsGovernError
-    ) -> list[Held]:
+        self, channel: Channel, held: list[OwnedKey], refusal: SsGovernError
+    ) -> list[OwnedKey]:
         """Bisect a rejected batch to register its valid part; return the instances to retry."""
         if len(held) == 1:
             _logger.error("cannot register %s again: %s", held[0][1], refusal)
@@ -356,13 +356,13 @@ class ShardClaims:
         self._want_map()
 
 
-def _held(item: native_pb2.Registration) -> Held:
+def _held(item: native_pb2.Registration) -> OwnedKey:
     return key_from_wire(item.service), item.instance.id
 
 
-def _in_claims(held: list[Held]) -> Iterator[list[Held]]:
+def _in_claims(held: list[OwnedKey]) -> Iterator[list[OwnedKey]]:
     """Split claimed instances into requests within the count and size limits."""
-    batch: list[Held] = []
+    batch: list[OwnedKey] = []
     chars = 0
     for key, instance_id in held:
         item_chars = sum(map(len, key)) + len(instance_id)

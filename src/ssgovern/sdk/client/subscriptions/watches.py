@@ -85,7 +85,7 @@ class WatchStreamHost(Protocol):
         """The shard map."""
 
     @property
-    def spread(self) -> NodeRanking:
+    def ranking(self) -> NodeRanking:
         """Which nodes to read from."""
 
     def watch_stream_of(self, node: NodeId) -> WatchStream:
@@ -406,14 +406,14 @@ class Watches:
         if host is None or self._closed is not None:
             return
         now_s = asyncio.get_running_loop().time()
-        home = self._home(host.spread, now_s)
+        home = self._home(host.ranking, now_s)
         watches = self._watches.values()
-        direct = [watch for watch in watches if not _is_for_home(watch, host.spread, home, now_s)]
+        direct = [watch for watch in watches if not _is_for_home(watch, host.ranking, home, now_s)]
         shards = {shard: None for watch in direct for shard in watch.shards}
         feeds = (watch.latest_feed(shard) for watch in direct for shard in watch.shards)
         in_use = {feed.watch_stream.node_id: None for feed in feeds if feed is not None}
-        self._place(watches, host.spread.improve(shards, in_use, now_s))
-        if host.spread.avoids_any(now_s):
+        self._place(watches, host.ranking.improve(shards, in_use, now_s))
+        if host.ranking.avoids_any(now_s):
             self.rebalance_later()
 
     def rebalance_later(self) -> None:
@@ -425,8 +425,8 @@ class Watches:
             pause_s = self._runtime.rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
             self._rebalancing = asyncio.get_running_loop().call_later(pause_s, self.rebalance)
 
-    def _home(self, spread: NodeRanking, now_s: float) -> NodeId:
-        return spread.home(now_s) if len(self._watches) <= HOME_WATCHES_MAX else NOBODY
+    def _home(self, ranking: NodeRanking, now_s: float) -> NodeId:
+        return ranking.home(now_s) if len(self._watches) <= HOME_WATCHES_MAX else NOBODY
 
     def _place(self, watches: Iterable[Watch[Any]], only: Collection[NodeId] | None = None) -> None:
         """Choose a node for each shard of these watches that has no usable feed. If `only` is
@@ -437,36 +437,36 @@ class Watches:
         host = self._host
         if host is None or not host.map or self._closed is not None:
             return
-        spread, now_s = host.spread, asyncio.get_running_loop().time()
-        home = self._home(spread, now_s)
+        ranking, now_s = host.ranking, asyncio.get_running_loop().time()
+        home = self._home(ranking, now_s)
 
         def may_stay(watch: Watch[Any], shard: ShardId) -> bool:
             feed = watch.latest_feed(shard)
             if feed is None or not feed.wanted:
                 return False
             node = feed.watch_stream.node_id
-            if spread.is_good(shard, node, now_s):
+            if ranking.is_good(shard, node, now_s):
                 feed.is_relayed = False
-            elif not (feed.is_relayed and spread.is_usable(node, now_s)):
+            elif not (feed.is_relayed and ranking.is_usable(node, now_s)):
                 return False
             if only is None:
                 return True
-            is_for_home = feed.is_relayed or _is_for_home(watch, spread, home, now_s)
+            is_for_home = feed.is_relayed or _is_for_home(watch, ranking, home, now_s)
             return node == home if is_for_home else node in only
 
         unplaced: list[tuple[Watch[Any], ShardId]] = []
         for watch in [candidate for candidate in watches if candidate.error is None]:
             lacking = [shard for shard in watch.shards if not may_stay(watch, shard)]
-            if lacking and _is_for_home(watch, spread, home, now_s):
+            if lacking and _is_for_home(watch, ranking, home, now_s):
                 self._move_home(
-                    watch, host.watch_stream_of(home), spread.relays(home, lacking[0], now_s)
+                    watch, host.watch_stream_of(home), ranking.relays(home, lacking[0], now_s)
                 )
             else:
                 unplaced += ((watch, shard) for shard in lacking)
         if not unplaced:
             return
         shards = {shard: None for _, shard in unplaced}
-        assigned = spread.assign(shards, host.feeding() if only is None else only, now_s)
+        assigned = ranking.assign(shards, host.feeding() if only is None else only, now_s)
         moves: dict[tuple[Watch[Any], NodeId], list[ShardId]] = {}
         for watch, shard in unplaced:
             node, feed = assigned[shard], watch.latest_feed(shard)
@@ -553,17 +553,17 @@ class Watches:
             return
         self._host.want_map()
         if feed.is_relayed and feed.wanted:
-            self._leave_home(self._host.spread, feed, error)
+            self._leave_home(self._host.ranking, feed, error)
 
-    def _leave_home(self, spread: NodeRanking, feed: Feed, error: SsGovernError) -> None:
+    def _leave_home(self, ranking: NodeRanking, feed: Feed, error: SsGovernError) -> None:
         loop, rng, watch = asyncio.get_running_loop(), self._runtime.rng, feed.watch
         pause_s = rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
         until_s = math.inf if "crowded" in error.fields else loop.time() + pause_s
         shard = watch.shards[0] if error.code is ErrorCode.SHARD_UNAVAILABLE else None
-        spread.on_refused(feed.watch_stream.node_id, shard, until_s)
+        ranking.on_refused(feed.watch_stream.node_id, shard, until_s)
         feed.is_relayed = False
         self.rebalance_later()
-        if spread.home(loop.time()) or not watch.is_loaded:
+        if ranking.home(loop.time()) or not watch.is_loaded:
             self._place([watch])
         elif self._falling_back is None:
             # All clients lose their homes together if the cluster has no majority.
@@ -579,7 +579,7 @@ class Watches:
 
     def service_at(self, home: NodeId) -> str:
         """Return the client's service if it has chosen its home for that, and else ""."""
-        return "" if self._host is None else self._host.spread.service_at(home)
+        return "" if self._host is None else self._host.ranking.service_at(home)
 
     def on_refused(self, feed: Feed, error: SsGovernError) -> None:
         """Handle a rejected subscription by failing its watch.
@@ -625,11 +625,11 @@ class Watches:
             others = [
                 node
                 for node in (row.holders if row is not None else ())
-                if node not in watch.refused_by and host.spread.is_good(shard, node, now_s)
+                if node not in watch.refused_by and host.ranking.is_good(shard, node, now_s)
             ]
             if not others:
                 return False
-            wanted.setdefault(host.spread.best(others), []).append(shard)
+            wanted.setdefault(host.ranking.best(others), []).append(shard)
         for shard in list(feed.shards):
             for relied_on in (watch.serving, watch.coming):
                 if relied_on.get(shard) is feed:
@@ -826,11 +826,11 @@ class Watches:
             watch.became_stale(now_ms)
 
 
-def _is_for_home(watch: Watch[Any], spread: NodeRanking, home: NodeId, now_s: float) -> bool:
+def _is_for_home(watch: Watch[Any], ranking: NodeRanking, home: NodeId, now_s: float) -> bool:
     if not (home and watch.is_relayable):
         return False
     shard = watch.shards[0]
-    return spread.is_good(shard, home, now_s) or spread.relays(home, shard, now_s)
+    return ranking.is_good(shard, home, now_s) or ranking.relays(home, shard, now_s)
 
 
 def _only_shard(watch: Watch[Any]) -> ShardId | None:

@@ -182,13 +182,15 @@ class _AioExchange(RpcExchange, AsyncExchange[Any]):
 
     async def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
         channels, user = self._channels, object()
-        lease = channels.pools.lease(channels.service, self.target, upstream, DEFAULT_POLICY, user)
-        rpc = self._method.on(lease.pool)(self._request, **self._with(headers, MIRROR_TIMEOUT_S))
+        borrowed = channels.pools.borrow(
+            channels.service, self.target, upstream, DEFAULT_POLICY, user
+        )
+        rpc = self._method.on(borrowed.pool)(self._request, **self._with(headers, MIRROR_TIMEOUT_S))
         try:
             await rpc.code()
         finally:
             rpc.cancel()
-            lease.users.discard(user)
+            borrowed.users.discard(user)
 
     async def send_untouched(self) -> Any:
         channel = self._channels.plain()

@@ -208,11 +208,13 @@ class _BlockingRpcExchange(RpcExchange, BlockingExchange[Any]):
 
     def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
         channels, user = self._channels, object()
-        lease = channels.pools.lease(channels.service, self.target, upstream, DEFAULT_POLICY, user)
+        borrowed = channels.pools.borrow(
+            channels.service, self.target, upstream, DEFAULT_POLICY, user
+        )
         try:
-            self._method.on(lease.pool)(self._request, **self._with(headers, MIRROR_TIMEOUT_S))
+            self._method.on(borrowed.pool)(self._request, **self._with(headers, MIRROR_TIMEOUT_S))
         finally:
-            lease.users.discard(user)
+            borrowed.users.discard(user)
 
     def send_untouched(self) -> Any:
         channel = self._channels.plain()

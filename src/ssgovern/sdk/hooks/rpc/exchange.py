@@ -150,7 +150,7 @@ class RpcExchange(Exchange[Any]):
         self._request = request
         self._metadata = tuple(metadata or ())
         self._options = options
-        self._lease: InstancePool[Any] | None = None
+        self._borrowed: InstancePool[Any] | None = None
         self._is_unreachable = False
         self._began_s = time.monotonic()
         self._patience_s = timeout_s
@@ -232,14 +232,14 @@ class RpcExchange(Exchange[Any]):
         self._is_unreachable = False
         if call.upstream.is_outside:
             return channels.plain()
-        self._lease = channels.pools.lease(
+        self._borrowed = channels.pools.borrow(
             channels.service, self.target, call.upstream, call.connections, self
         )
-        return self._lease.pool
+        return self._borrowed.pool
 
     def _release(self) -> None:
-        if self._lease is not None:
-            self._lease.users.discard(self)
+        if self._borrowed is not None:
+            self._borrowed.users.discard(self)
 
     def _not_connected(self, address: str) -> Exception:
         details = f"cannot connect to {self._channels.service} at {address}"

@@ -372,9 +372,9 @@ class LaneEntrance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LaneRule(Rule):
-    """The definition of one lane, which takes up a whole rule document.
+    """A swimlane: a request with its tag prefers its instances, in every service that it passes.
 
-    A lane does not use the `match` field that it inherits from `Rule`.
+    A lane takes up a whole rule document. It does not use the `match` that it inherits from `Rule`.
     """
 
     enter: tuple[LaneEntrance, ...] = ()

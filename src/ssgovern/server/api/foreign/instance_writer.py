@@ -22,7 +22,7 @@ from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.errors import NotOwnerError, RevisionConflictError, SsGovernError
 from ssgovern.model import ServiceKey, check_instance_id, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
-from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, LeaseRegistrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.port_topics import ServiceCache
 from ssgovern.server.service.access import INTERNAL, Access
@@ -60,7 +60,7 @@ class InstanceWriter:
     def __init__(
         self,
         protocol: str,
-        registrar: Registrar,
+        registrar: LeaseRegistrar,
         cache: ServiceCache,
         access: Access,
         audit: Audit,
@@ -140,7 +140,7 @@ class InstanceWriter:
         return True
 
     async def renew_held(self, names: Sequence[LeaseName]) -> list[int | SsGovernError]:
-        """Renew the leases of clients that are still connected; see `Registrar.renew_all`.
+        """Renew the leases of clients that are still connected; see `LeaseRegistrar.renew_all`.
 
         Every error is an outcome, because an error in a protocol's task would stop the node.
         """
@@ -159,7 +159,7 @@ class InstanceWriter:
         state: int,
         output: str = "",
     ) -> model_pb2.Instance:
-        """Set the result of a TTL check and restart its timer; see `Registrar.report_check`."""
+        """Set the result of a TTL check and restart its timer, as `LeaseRegistrar` does."""
         self._check_owner(caller, LeaseName(key, instance_id))
         instance = await self._registrar.report_check(key, instance_id, check_id, state, output)
         self._cache.note_write(key, instance.revision)

@@ -245,7 +245,7 @@ def _answer_later(
             connection.in_flight -= 1
         connection.flush()
 
-    connection.take_slot()
+    connection.check_in_flight()
     connection.host.offloader.begin(answer())
     connection.in_flight += 1
 

@@ -113,7 +113,7 @@ def _register(access: Access, principal: Principal | None, body: bytes) -> None:
             access.check_instance(
                 principal, key_from_wire(registration.service), registration.instance
             )
-        if request.tell_before:
+        if request.return_previous:
             _check(access, principal, "read", registration.service)
 
 
@@ -364,7 +364,7 @@ def _access(
         )
         connection.reply(MessageType.ACCESS, request_id, response.SerializeToString())
         return
-    connection.take_slot()
+    connection.check_in_flight()
     connection.host.administer(connection, request_id, request, admit_to_access(actor, request))
     connection.in_flight += 1
 

@@ -67,7 +67,7 @@ class ActivityRequests:
         if response.events or response.lost or not request.wait_ms:
             _answer(connection, request_id, response)
             return
-        connection.take_slot()
+        connection.check_in_flight()
         self._shares.check(connection.asker, "requests wait for events of this node")
         self.events.advance(request, response)
         wait_ms = min(request.wait_ms, limits.EVENTS_WAIT_MS_MAX)

@@ -58,7 +58,7 @@ def _await_applied(
             raise InvalidArgumentError("this node has no peers to ask", field="nodes")
         host.home.forward_wait(connection, request_id, request, redact)
         return
-    connection.take_slot()
+    connection.check_in_flight()
     timeout_ms = min(request.timeout_ms, limits.AWAIT_APPLIED_MS_MAX)
 
     def answer(response: applied_pb2.AwaitAppliedResponse) -> None:

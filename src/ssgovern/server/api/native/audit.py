@@ -131,7 +131,7 @@ def _guarded(handler: Handler, guard: Guard, kind: type[_Change]) -> Handler:
                 key_from_wire(request.service),
             )
             permit = admit_to_instance(guard, actor, key, request.instance_id, as_owner=as_owner)
-            if request.tell_before:
+            if request.return_previous:
                 guard.check(actor, key, permit.subject, right="read")
             if not as_owner:
                 _propose(connection, session, request_id, request, permit)
@@ -148,7 +148,7 @@ def _propose(
     request: _Change,
     permit: Permit,
 ) -> None:
-    connection.take_slot()
+    connection.check_in_flight()
     registry = connection.host.registry
     author = request.author if connection.is_of_node else permit.actor.name
     if isinstance(request, native_pb2.UpdateRequest):
@@ -161,7 +161,9 @@ def _propose(
         )
         registry.update(session, request, _AuditedReply(permit, request, answer), author)
     else:
-        removal = replies.DeregisterReply(connection, request_id, tell_before=request.tell_before)
+        removal = replies.DeregisterReply(
+            connection, request_id, return_previous=request.return_previous
+        )
         registry.deregister(session, request, _AuditedReply(permit, request, removal), author)
     connection.in_flight += 1
 

@@ -240,7 +240,7 @@ class NativeRequest[R: Message]:
         """
         if self._needs_guard and self.permit is None:
             raise PermissionDeniedError(NO_GUARD)
-        self._connection.take_slot()
+        self._connection.check_in_flight()
         propose(_OutcomeReply(self, answer, target, action or self.operation))
         self._connection.in_flight += 1
         # Free the body instead of keeping it until the commit. Only `try_admit` needs it.
@@ -248,7 +248,7 @@ class NativeRequest[R: Message]:
 
     def hold(self) -> None:
         """Keep the request unanswered until `release`. The handler must not raise after this."""
-        self._connection.take_slot()
+        self._connection.check_in_flight()
         self._connection.in_flight += 1
         self._body = b""
 
@@ -283,7 +283,7 @@ class NativeRequest[R: Message]:
             then(function(*args))
             return
         connection = self._connection
-        connection.take_slot()
+        connection.check_in_flight()
         future = connection.host.offloader.worker_queue.do(connection.asker, function, *args)
         connection.in_flight += 1
         future.add_done_callback(partial(self._resume, then))
@@ -301,7 +301,7 @@ class NativeRequest[R: Message]:
                 future.set_exception(error)
             self._resume(then, future)
 
-        connection.take_slot()
+        connection.check_in_flight()
         connection.host.offloader.begin(run())
         connection.in_flight += 1
 

@@ -49,7 +49,7 @@ def _read_shard(
 def _cluster_command(
     connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
-    connection.take_slot()
+    connection.check_in_flight()
     request = decode(native_pb2.ClusterCommandRequest, body)
     connection.host.cluster_command(connection, request_id, request)
     connection.in_flight += 1

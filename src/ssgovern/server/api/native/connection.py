@@ -284,7 +284,7 @@ class NativeConnection(FrameConnection):
         "principal",
         "roles",
         "session",
-        "stated",
+        "stated_address",
         "subscriptions",
         "token",
     )
@@ -307,7 +307,7 @@ class NativeConnection(FrameConnection):
         self._output_bytes = 0
         self._reading = False
         self.session: ServerSession | None = None
-        self.client_name = self.stated = ""
+        self.client_name = self.stated_address = ""
         self.features = self.roles = ""
         self.principal: Principal | None = None
         self.token = ""
@@ -560,7 +560,12 @@ class NativeConnection(FrameConnection):
         """The client's identity. Valid only after the handshake."""
         assert self.session is not None, "a subscriber has completed the handshake"
         return SubscriberIdentity(
-            self.session.id, self.client_name, self.peer, self.features, self.roles, self.stated
+            self.session.id,
+            self.client_name,
+            self.peer,
+            self.features,
+            self.roles,
+            self.stated_address,
         )
 
     # --- requests --------------------------------------------------------------------------
@@ -672,7 +677,7 @@ class NativeConnection(FrameConnection):
         # Keep the token, to authenticate this connection if access control is turned on later.
         self.token = request.token[: limits.ACCESS_TOKEN_BYTES_MAX + 1]
         self.client_name = request.client_name
-        self.stated = request.stated_address[: limits.PORT_CLIENT_CHARS_MAX]
+        self.stated_address = request.stated_address[: limits.PORT_CLIENT_CHARS_MAX]
         session, before, resumed = self.host.registry.hello(
             SessionId(request.session_id),
             self,
@@ -698,7 +703,7 @@ class NativeConnection(FrameConnection):
             raise ShuttingDownError("this node is stopping; try another or wait for it to restart")
         raise OverloadedError("too many unread responses: read them before sending more requests")
 
-    def take_slot(self) -> None:
+    def check_in_flight(self) -> None:
         """Raise OverloadedError if this connection has too many requests in flight."""
         if self.in_flight >= limits.IN_FLIGHT_PER_CONNECTION_MAX:
             raise OverloadedError(
@@ -717,18 +722,18 @@ class NativeConnection(FrameConnection):
             self.on_frame((_REQUEST, 0, type_, request_id, body))
             self.flush()
 
-        self.take_slot()
+        self.check_in_flight()
         if self.host.work_queue.try_acquire(again):
             return True
         self.in_flight += 1
         return False
 
     def _on_register(self, session: ServerSession, request_id: int, body: bytes) -> None:
-        self.take_slot()
+        self.check_in_flight()
         request = decode(native_pb2.RegisterRequest, body)
         of_one = len(request.registrations) == 1
         reply = replies.SingleRegisterReply if of_one else replies.RegisterBatchReply
-        waiter = reply(self, request_id, request.tell_before)
+        waiter = reply(self, request_id, request.return_previous)
         host = self.host
         if request.HasField("lease"):
             ends = host.session_end_refused()
@@ -768,14 +773,14 @@ class NativeConnection(FrameConnection):
         host.registry.admit_to_batch(session, shard)
 
     def _on_deregister(self, session: ServerSession, request_id: int, body: bytes) -> None:
-        self.take_slot()
+        self.check_in_flight()
         request = decode(native_pb2.DeregisterRequest, body)
-        waiter = replies.DeregisterReply(self, request_id, tell_before=request.tell_before)
+        waiter = replies.DeregisterReply(self, request_id, return_previous=request.return_previous)
         self.host.registry.deregister(session, request, waiter)
         self.in_flight += 1
 
     def _on_update(self, session: ServerSession, request_id: int, body: bytes) -> None:
-        self.take_slot()
+        self.check_in_flight()
         request = decode(native_pb2.UpdateRequest, body)
         waiter = replies.UpdateReply(self, request_id, request, self.host.registry.events)
         self.host.registry.update(session, request, waiter)

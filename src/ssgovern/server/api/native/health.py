@@ -46,7 +46,7 @@ def reply_later(
         connection.in_flight -= 1
         connection.flush()
 
-    connection.take_slot()
+    connection.check_in_flight()
     connection.host.offloader.begin(run())
     connection.in_flight += 1
 

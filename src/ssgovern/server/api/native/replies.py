@@ -46,16 +46,16 @@ class _Reply:
 class _WriteReply(_Reply):
     """A response that includes the previous instance if the client requested it."""
 
-    __slots__ = ("_tell_before",)
+    __slots__ = ("_return_previous",)
 
-    def __init__(self, connection: ReplyTo, request_id: int, tell_before: bool = False) -> None:
+    def __init__(self, connection: ReplyTo, request_id: int, return_previous: bool = False) -> None:
         # Skip `super().__init__` to save a call on the hot path.
         self._connection = connection
         self._request_id = request_id
-        self._tell_before = tell_before
+        self._return_previous = return_previous
 
     def _before(self, outcome: Outcome) -> model_pb2.Instance | None:
-        if not (self._tell_before and outcome.before):
+        if not (self._return_previous and outcome.before):
             return None
         return model_pb2.Instance.FromString(outcome.before)
 
@@ -68,7 +68,7 @@ class SingleRegisterReply(_WriteReply):
     @twin(InstanceToRegister, Proposal, DONE=DONE)
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         self._connection.in_flight -= 1
-        before = self._before(outcome) if self._tell_before else None
+        before = self._before(outcome) if self._return_previous else None
         result = encode_result(proposal, outcome, before)
         self._connection.reply(_REGISTER, self._request_id, result)
 
@@ -78,8 +78,8 @@ class RegisterBatchReply(_WriteReply):
 
     __slots__ = ("_outcomes", "_proposals")
 
-    def __init__(self, connection: ReplyTo, request_id: int, tell_before: bool = False) -> None:
-        super().__init__(connection, request_id, tell_before=tell_before)
+    def __init__(self, connection: ReplyTo, request_id: int, return_previous: bool = False) -> None:
+        super().__init__(connection, request_id, return_previous=return_previous)
         self._outcomes: dict[Proposal, Outcome] = {}
         self._proposals: list[Proposal] = []
 
@@ -167,7 +167,7 @@ class UpdateReply(_WriteReply):
         *,
         may_read: bool = True,
     ) -> None:
-        super().__init__(connection, request_id, tell_before=request.tell_before)
+        super().__init__(connection, request_id, return_previous=request.return_previous)
         self._request, self._events, self._may_read = request, events, may_read
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:

@@ -33,9 +33,9 @@ class ShardRegistry(Protocol):
 
     def take_changes(self, shards: Iterable[ShardId]) -> list[TopicChange]: ...
 
-    def claim_shards(self, shards: Iterable[ShardId], now_ms: float) -> object: ...
+    def become_primary(self, shards: Iterable[ShardId], now_ms: float) -> object: ...
 
-    def unclaim_shards(self, shards: Iterable[ShardId]) -> None: ...
+    def lose_primary(self, shards: Iterable[ShardId]) -> None: ...
 
     def adopt_shard(self, shard: ShardId, state: ShardState) -> None: ...
 
@@ -145,9 +145,9 @@ class Applier:
             len(ended),
         )
         if ended:
-            self.registry.unclaim_shards(ended)
+            self.registry.lose_primary(ended)
         if began:
-            self.registry.claim_shards(began, self._loop.time() * 1000.0)
+            self.registry.become_primary(began, self._loop.time() * 1000.0)
         for shard in began:
             self._shards.hosted[shard].serving = True
         self._continues = bool(self._changed)

@@ -47,7 +47,7 @@ from ssgovern.core.replication.messages import (
 from ssgovern.core.replication.proposals import NO_WAITER, Proposal
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
-from ssgovern.core.replication.runs import Held, Run, append_of, appended_of
+from ssgovern.core.replication.runs import Run, RunAck, append_of, appended_of
 from ssgovern.core.storage.format import cut_record
 from ssgovern.errors import FencedError, InvalidArgumentError, OutcomeUnknownError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, Outcome, ShardId
@@ -203,19 +203,19 @@ class ShardHost:
         """Handle a batch of messages. Raises RemoteProtocolError."""
         if not self.receiving:
             return
-        node_epoch, messages, runs, held = decode_batch(source, body)
+        node_epoch, messages, runs, acks = decode_batch(source, body)
         for message in messages:
             self._on_message(self.hosted[message.shard], message)
         if runs:
             for run in self._replicas.on_runs(self._group, source, runs, self.hosted):
                 self._on_message(self.hosted[run[0]], append_of(source, run))
-        if held:
-            self._on_held(source, node_epoch, held)
+        if acks:
+            self._on_run_acks(source, node_epoch, acks)
 
-    def _on_held(self, source: NodeId, node_epoch: int, acknowledgements: list[Held]) -> None:
+    def _on_run_acks(self, source: NodeId, node_epoch: int, acknowledgements: list[RunAck]) -> None:
         """Handle a replica's acknowledgements of runs; apply the resulting commits all at once."""
         committed: list[Proposal] = []
-        others: list[Held] = []
+        others: list[RunAck] = []
         for acknowledgement in acknowledgements:
             shard, epoch, held, version = acknowledgement
             hosted = self.hosted[shard]
@@ -223,7 +223,8 @@ class ShardHost:
             if (
                 primary is None
                 or hosted.switching
-                or (proposals := primary.on_held(source, node_epoch, epoch, held, version)) is None
+                or (proposals := primary.on_run_ack(source, node_epoch, epoch, held, version))
+                is None
             ):
                 others.append(acknowledgement)
             else:

@@ -20,7 +20,7 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.messages import Assigned, Effect, Member, Message
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
-from ssgovern.core.replication.runs import Held
+from ssgovern.core.replication.runs import RunAck
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId, ShardMap
@@ -62,7 +62,7 @@ class HostedShard:
         """Messages received during a role change. If some overflow, their sender resends them."""
         self.writes = 0
         """How many batches of the replica's effects are waiting for a disk write to finish."""
-        self.last_sent: tuple[ReplicaLog | None, NodeId, Message | Held] | None = None
+        self.last_sent: tuple[ReplicaLog | None, NodeId, Message | RunAck] | None = None
         """The replica's last message to a primary, as (sending core, target node, message)."""
         self.installing = False
         """Whether the replica has accepted a snapshot that is not installed yet."""

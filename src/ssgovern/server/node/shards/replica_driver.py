@@ -37,7 +37,7 @@ from ssgovern.core.replication.messages import (
     StepDown,
 )
 from ssgovern.core.replication.replica import ReplicaLog
-from ssgovern.core.replication.runs import Held, ReceivedRun
+from ssgovern.core.replication.runs import ReceivedRun, RunAck
 from ssgovern.core.storage.format import LogEntry, cut_record, epoch_promise
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, NodeId, ShardId
@@ -79,11 +79,11 @@ class _Work(NamedTuple):
     effects: list[Effect]
 
 
-_AcceptedRun = tuple[HostedShard, ReplicaLog, int, Held | None, Sequence[LogItem]]
+_AcceptedRun = tuple[HostedShard, ReplicaLog, int, RunAck | None, Sequence[LogItem]]
 """Consecutive entries (a run) that a replica has accepted but not yet written to disk.
 
 The fields are the shard, its replica core, the number of the disk write to wait for (the core's
-`persist_mark`), the acknowledgement to send (if any), and the entries to apply.
+`write_number`), the acknowledgement to send (if any), and the entries to apply.
 """
 
 
@@ -128,7 +128,7 @@ class ReplicaDriver:
             return
         replica = hosted.replica
         assert replica is not None, f"{hosted!r} has effects of a replica"
-        self._queue(_Work(group, hosted, replica, replica.persist_mark, effects))
+        self._queue(_Work(group, hosted, replica, replica.write_number, effects))
 
     def on_runs(
         self,
@@ -157,11 +157,11 @@ class ReplicaDriver:
             elif entries:
                 records += entries
                 hosted.writes += 1
-                held = shard, epoch, after + len(entries), replica.version
-                accepted.append((hosted, replica, replica.persist_mark, held, to_apply))
+                ack = shard, epoch, after + len(entries), replica.version
+                accepted.append((hosted, replica, replica.write_number, ack, to_apply))
             elif to_apply and hosted.writes:
                 hosted.writes += 1
-                accepted.append((hosted, replica, replica.persist_mark, None, to_apply))
+                accepted.append((hosted, replica, replica.write_number, None, to_apply))
             elif to_apply:
                 due.append((shard, to_apply))
         if accepted:
@@ -179,7 +179,7 @@ class ReplicaDriver:
             if target != node or replica is not hosted.replica:
                 continue
             if isinstance(message, tuple):
-                self._outbox.add_held(node, [message])
+                self._outbox.add_run_acks(node, [message])
             else:
                 self._outbox.add(node, message)
 
@@ -217,19 +217,19 @@ class ReplicaDriver:
                 self._perform(group, hosted, effects)
 
     def _on_runs_written(self, source: NodeId, runs: list[_AcceptedRun]) -> None:
-        answer: list[Held] = []
+        answer: list[RunAck] = []
         due: list[tuple[ShardId, Sequence[LogItem]]] = []
-        for hosted, replica, mark, held, to_apply in runs:
+        for hosted, replica, mark, ack, to_apply in runs:
             hosted.writes -= 1
             if hosted.replica is not replica:
                 continue
-            if held is not None:
+            if ack is not None:
                 replica.on_persisted(mark)
-                hosted.last_sent = replica, source, held
-                answer.append(held)
+                hosted.last_sent = replica, source, ack
+                answer.append(ack)
             if to_apply:
                 due.append((hosted.shard, to_apply))
-        self._outbox.add_held(source, answer)
+        self._outbox.add_run_acks(source, answer)
         if due:
             self._applier.apply_runs(due)
 

@@ -17,10 +17,10 @@ from ssgovern import limits
 from ssgovern.core.replication.codec import EncodedAppends, encode_batch, encode_short_batch
 from ssgovern.core.replication.messages import AppendEntries, InstallSnapshot, Message
 from ssgovern.core.replication.runs import (
-    Held,
     Run,
-    encode_held,
+    RunAck,
     encode_run,
+    encode_run_acks,
 )
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
@@ -57,7 +57,7 @@ class Outbox:
         self._links = links
         self._session = session
         self._waiting: dict[NodeId, list[Message]] = {}
-        self._held: dict[NodeId, list[Held]] = {}
+        self._acks: dict[NodeId, list[RunAck]] = {}
         self.dropped = 0
 
     def add(self, target: NodeId, message: Message) -> None:
@@ -66,17 +66,17 @@ class Outbox:
             waiting = self._waiting[target] = []
         waiting.append(message)
 
-    def add_held(self, target: NodeId, held: Sequence[Held]) -> None:
+    def add_run_acks(self, target: NodeId, acks: Sequence[RunAck]) -> None:
         """Buffer acknowledgements of runs."""
-        if held:
-            self._held.setdefault(target, []).extend(held)
+        if acks:
+            self._acks.setdefault(target, []).extend(acks)
 
     def flush(self, runs: Iterable[tuple[Run, Sequence[NodeId]]] = ()) -> None:
         """Send all buffered messages, and then each run to its targets."""
-        if not (runs or self._held or self._waiting):
+        if not (runs or self._acks or self._waiting):
             return
-        held, self._held = self._held, {}
-        encoded_runs: dict[NodeId, list[bytes]] = {target: [] for target in held}
+        acks, self._acks = self._acks, {}
+        encoded_runs: dict[NodeId, list[bytes]] = {target: [] for target in acks}
         for run, targets in runs:
             encoded = encode_run(run)
             for target in targets:
@@ -84,17 +84,17 @@ class Outbox:
         if self._waiting:
             self._flush_messages()
         for target, parts in encoded_runs.items():
-            self._send_short(target, parts, held.get(target, ()))
+            self._send_short(target, parts, acks.get(target, ()))
 
-    def _send_short(self, target: NodeId, runs: list[bytes], held: Sequence[Held]) -> None:
+    def _send_short(self, target: NodeId, runs: list[bytes], acks: Sequence[RunAck]) -> None:
         if len(runs) > 1 and sum(map(len, runs)) > limits.REPLICATION_BATCH_BYTES:
             half = len(runs) // 2
-            self._send_short(target, runs[:half], held)
+            self._send_short(target, runs[:half], acks)
             self._send_short(target, runs[half:], ())
             return
-        body = encode_short_batch(self._session(), b"".join(runs), encode_held(held))
+        body = encode_short_batch(self._session(), b"".join(runs), encode_run_acks(acks))
         if not self._links.send(target, MessageType.REPLICATION, body):
-            self.dropped += len(runs) + len(held)
+            self.dropped += len(runs) + len(acks)
 
     def _flush_messages(self) -> None:
         waiting, self._waiting = self._waiting, {}

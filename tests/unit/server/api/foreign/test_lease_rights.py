@@ -15,7 +15,7 @@ import ssgovern
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.sdk.client.admin.access import AccessAdministration
-from ssgovern.sdk.client.registrations.registrar import LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseGrant, LeaseRegistrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.endpoints.leases import token_of
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -54,10 +54,10 @@ def test_only_its_own_team_keeps_a_ports_lease_alive(tmp_path: Path) -> None:
         try:
             for named in (MINE, THEIRS):
                 with pytest.raises(PermissionDeniedError, match="'register' for default/"):
-                    await Registrar(outsider).renew(named, lease)
+                    await LeaseRegistrar(outsider).renew(named, lease)
             with pytest.raises(PermissionDeniedError):
-                await Registrar(outsider).register(MINE, model_pb2.Instance(**INSTANCE), lease)
-            assert await Registrar(owner).renew(THEIRS, lease)
+                await LeaseRegistrar(outsider).register(MINE, model_pb2.Instance(**INSTANCE), lease)
+            assert await LeaseRegistrar(owner).renew(THEIRS, lease)
         finally:
             await outsider.close()
             await owner.close()

@@ -28,7 +28,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client.admin.access import AccessAdministration
-from ssgovern.sdk.client.registrations.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseRegistrar
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.sdk.configuration.syntax import is_syntax_error
@@ -176,7 +176,7 @@ def test_a_failed_local_renewal_does_not_end_the_port(
 
     async def main() -> None:
         renew_locally, name = Mock(side_effect=error), LeaseName(ORDERS, "a")
-        registrar = Registrar(Mock(), renew_locally=renew_locally)
+        registrar = LeaseRegistrar(Mock(), renew_locally=renew_locally)
         writer = InstanceWriter("test", registrar, Mock(), Mock(), Mock())
         assert await writer.renew_held([name]) == [error]
         leases, holder = ConnectionLeases(writer), Mock(leases=lambda: [name])

@@ -11,7 +11,7 @@ from functools import partial
 from starlette.responses import Response
 
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.sdk.client.registrations.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseRegistrar
 from ssgovern.server.api.http.console.calls import ConsoleCall, key_of
 from ssgovern.server.api.http.console.rendering import Renderer
 from ssgovern.server.api.http.console.site import Site, html
@@ -28,7 +28,7 @@ def add(site: Site) -> None:
 async def _form(site: Site, call: ConsoleCall) -> Response:
     key, id_ = key_of(call), call.names["instance"]
     site.actor(call).check("read", key)
-    found = await Registrar(site.backend.cluster_client).find(key, id_)
+    found = await LeaseRegistrar(site.backend.cluster_client).find(key, id_)
     if found is None:
         raise no_such_instance(key, id_)
     text = json.dumps(dict(found.metadata), ensure_ascii=False, indent=2, sort_keys=True)

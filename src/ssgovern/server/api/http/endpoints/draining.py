@@ -1,6 +1,6 @@
 """Endpoints that list the subscribers of a service and drain instances.
 
-`Registrar` runs the drain; the node's own client collects the subscribers' positions from all
+`LeaseRegistrar` runs the drain; the node's own client collects the subscribers' positions from all
 nodes. Invariant: no request waits for subscribers longer than its caller specified; the pause for
 callers' caches comes on top.
 """

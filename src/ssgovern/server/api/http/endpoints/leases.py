@@ -19,7 +19,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import Reach, ServiceKey, valid_key
-from ssgovern.sdk.client.registrations.registrar import LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseGrant, LeaseRegistrar
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.backend import Backend
@@ -93,7 +93,7 @@ async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -
     If another owner has since registered the same instance id, the error says so and includes that
     instance's address. The caller should then register again only if that address is its own.
     """
-    there = await Registrar(context.backend.cluster_client).find(key, instance_id)
+    there = await LeaseRegistrar(context.backend.cluster_client).find(key, instance_id)
     if there is None or has_lost_owner(there):
         return _unknown()
     return SessionUnknownError(
@@ -127,14 +127,14 @@ def _result(outcome: int | SsGovernError) -> bodies.RenewalResult:
     return bodies.RenewalResult(renewed=True, ttl_ms=outcome, problem=None)
 
 
-def registrar_for(context: ApiContext, request: ApiRequest) -> Registrar:
+def registrar_for(context: ApiContext, request: ApiRequest) -> LeaseRegistrar:
     """Return a registrar that uses only the leases that the request's caller may keep alive."""
     access, principal = context.access, request.scope.get(WHO)
     reach = None if access is None else access.reach(principal, "register")
     return registrar_of(context.backend, reach)
 
 
-def registrar_of(backend: Backend, reach: Reach | None = None) -> Registrar:
+def registrar_of(backend: Backend, reach: Reach | None = None) -> LeaseRegistrar:
     """Return a registrar that renews leases locally if this node leads the shard.
 
     Other renewals go through the cluster client.
@@ -153,7 +153,7 @@ def registrar_of(backend: Backend, reach: Reach | None = None) -> Registrar:
         assert runner is not None, "every node has the capability `checks`"
         await runner.admit(instance, origin)
 
-    return Registrar(
+    return LeaseRegistrar(
         backend.cluster_client,
         renew_locally=renew_locally,
         admit_checks=admit_checks,

@@ -21,7 +21,7 @@ from ssgovern.errors import (
     ShardUnavailableError,
 )
 from ssgovern.model import LogPosition, ServiceKey, check_instance_id, shard_of, valid_key
-from ssgovern.sdk.client.registrations.registrar import Registrar
+from ssgovern.sdk.client.registrations.registrar import LeaseRegistrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer
@@ -301,7 +301,7 @@ async def find_instance(
         service = context.backend.registry.state_of(key).services.get(key)
         entry = None if service is None else service.instances.get(instance_id)
         return None if entry is None else model_pb2.Instance.FromString(entry.encoded)
-    return await Registrar(context.backend.cluster_client).find(key, instance_id)
+    return await LeaseRegistrar(context.backend.cluster_client).find(key, instance_id)
 
 
 def no_such_instance(key: ServiceKey, instance_id: str) -> NotFoundError:

@@ -1,8 +1,8 @@
 """Registers, changes and removes instances over HTTP.
 
-Translates between HTTP and `Registrar`. Invariants: a request that carries a lease acts as that
-lease's owner, and so cannot change another owner's instance; repeating a successful request has no
-further effect.
+Translates between HTTP and `LeaseRegistrar`. Invariants: a request that carries a lease acts as
+that lease's owner, and so cannot change another owner's instance; repeating a successful request
+has no further effect.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import check_instance_id, instance_id
 from ssgovern.model.health import CheckState
-from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registrations.registrar import InstanceRef, LeaseGrant, LeaseRegistrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer
@@ -235,8 +235,8 @@ def changing(
     actor: Actor,
     target: InstanceRef,
     wanted: native_pb2.InstanceChange | None = None,
-) -> Iterator[Registrar]:
-    """Pass a guard, and yield a `Registrar` whose changes are audited.
+) -> Iterator[LeaseRegistrar]:
+    """Pass a guard, and yield a `LeaseRegistrar` whose changes are audited.
 
     If a precondition of the request fails inside the block, the response is HTTP 412.
     """
@@ -250,7 +250,7 @@ def changing(
 
     try:
         with permit:
-            yield Registrar(cluster_client, on_changed=on_changed)
+            yield LeaseRegistrar(cluster_client, on_changed=on_changed)
     except RevisionConflictError as error:
         raise RefusedError(error, 412) from None
     except NotFoundError as error:
