@@ -274,6 +274,58 @@ def test_a_switch_ends_only_on_purpose(place: Place) -> None:
     assert (done.returncode, "switch-off" in done.stderr, place.faults()) == (0, False, set())
 
 
+def consumers(keys: str, part: str = "") -> str:
+    rules = (f"name: c{key}, keys: ['sha256:{key * 64}']" for key in keys)
+    return document("consumer", *rules, part=part)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize("interface", INTERFACES)
+def test_a_revoked_key_stays_revoked_in_a_renamed_document(
+    place: Place, interface: str, is_deleted: bool
+) -> None:
+    """The keys that were not revoked can follow the document to its new name."""
+    place.publish(consumers("ab"))
+    assert place.run("consumers", "remove", "ca", "--gateway=edge").returncode == 0
+    if is_deleted:
+        place.items.delete(item_of(consumers("b")))
+    change = INTERFACES[interface]
+    assert "--accept key-revived" in change(place, consumers("ab", "new"), "no-instance")
+    assert change(place, consumers("b", "new"), "no-instance") == ""
+
+
+def test_a_key_that_is_revoked_after_a_rename_returns_under_no_name(place: Place) -> None:
+    place.publish(consumers("ab"))
+    place.items.delete(item_of(consumers("ab")))
+    place.publish(consumers("ab", "new"), consumers("b", "new"))
+    for part in ("", "new", "third"):
+        assert "key-revived" in INTERFACES["sdk"](place, consumers("a", part), "no-instance")
+
+
+@pytest.mark.parametrize("more", [(), ("--as-release=r",)])
+def test_one_apply_moves_valid_keys_between_documents_but_no_revoked_one(
+    place: Place, more: tuple[str, ...]
+) -> None:
+    place.publish(consumers("a", "x"), consumers("b", "y"), consumers("c", "z"))
+    assert place.run("consumers", "remove", "cc", "--gateway=edge").returncode == 0
+    before, stale = place.stored(), place.files(consumers("b", "x"), consumers("ac", "y"))
+    assert "#cc gets a revoked API key" in place.run("rules", "apply", stale, *more).stderr
+    assert place.stored() == before
+    swapped = place.files(consumers("b", "x"), consumers("a", "y"))
+    done = place.run("rules", "apply", swapped, *more)
+    assert (done.returncode, "key-revived" in done.stderr) == (0, False), done.stderr
+    assert place.faults() == set()
+
+
+def test_a_purge_cannot_make_the_nodes_forget_a_revoked_key(place: Place) -> None:
+    harm = HARMS["key-revived"]
+    place.publish(*harm.earlier)
+    assert "cannot be purged" in place.run("config", "purge", item_of(harm.text)).stderr
+    assert "--accept key-revived" in INTERFACES["sdk"](place, harm.text, "no-instance")
+    place.publish(*(calls := [document("call", f"timeout: {seconds}s") for seconds in (1, 2)]))
+    assert place.items.purge(item_of(calls[0])) == 1
+
+
 @pytest.mark.parametrize("more", [(), ("--as-release=r",)])
 @pytest.mark.parametrize("noun", ["rules", "config"])
 def test_documents_are_judged_by_their_joint_result(

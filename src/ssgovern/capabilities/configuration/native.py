@@ -97,7 +97,8 @@ def _unless_harmful(
         return
     name, version = draft.location.name, draft.entry.published.version
     check_secret_kept(call.service, name, request)
-    check_hazards(call, name, request.version, version, partial(propose, draft), release)
+    then, force = partial(propose, draft), request.force and release is None
+    check_hazards(call, name, request.version, version, then, release, force=force)
 
 
 def _check(call: NativeRequest[pb.PublishConfigRequest]) -> None:

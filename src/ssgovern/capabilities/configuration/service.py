@@ -225,6 +225,19 @@ class ConfigService:
             version.compiled for version in versions.values() if version and version.compiled
         )
 
+    def revocation_records(self, name: ServiceKey, claim: FormatClaim) -> list[Item]:
+        """Return an item and its siblings, deleted ones too, if they record revocations."""
+        records, topic = claim.format().records_revocations, topic_of(CONFIG, name)
+        if not records(name.service):
+            return []
+        # The directory does not list deleted items.
+        return [
+            item
+            for key, item in self._items(shard_of(*topic)).items()
+            if key.service.startswith(claim.prefix) and key[:2] == topic[:2]
+            if records(key.service)
+        ]
+
     def in_force(self, name: ServiceKey, prefix: str) -> dict[ServiceKey, list[pb.ConfigVersion]]:
         """Return the present and trial versions of a claimed item and its siblings, by name."""
         return {
@@ -555,6 +568,12 @@ class ConfigService:
         key = topic_of(CONFIG, validation.service_key(request.item))
         shard = shard_of(*key)
         self._registry.placement.check_write(shard)
+        if (claim := claim_on(key.service)) and claim.format().records_revocations(key.service):
+            raise InvalidArgumentError(
+                f"{key.service} cannot be purged: its old versions keep revoked keys from "
+                "becoming valid again",
+                field="item",
+            )
         purged = pb.ConfigPurged(item=request.item, before=request.before)
         purged.DiscardUnknownFields()
         self._propose(shard, pb.ConfigEntry(purged=purged), waiter)

@@ -6,7 +6,7 @@ The warnings that need only the documents are in `checking/warnings.py` and `che
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -119,8 +119,11 @@ async def _of_gateway(
     others = _documents(stored.version for stored in await store.read(siblings))
     before = [*_documents(change.before for change in changes), *others]
     after = [*_documents(change.after for change in changes), *others]
+    # The primary searches the siblings' whole histories. But it lets keys move out of a version
+    # that was just replaced, because only the review knows whether this change replaced it.
+    sources = dict.fromkeys(items) | {listed.name.item: 2 for listed in siblings}
     for change in changes:
-        for hazard in await _revived_keys(context, change, before):
+        for hazard in await _revived_keys(context, change, before, sources):
             yield hazard.warning(needs_acceptance=not change.is_published)
     if (
         sum(len(document.rules) for document in after if document.kind == "entry")
@@ -140,20 +143,32 @@ async def _of_gateway(
 
 
 async def _revived_keys(
-    context: ReviewContext, change: ItemChange, before: Sequence[RuleDocument]
+    context: ReviewContext,
+    change: ItemChange,
+    before: Sequence[RuleDocument],
+    sources: Mapping[str, int | None],
 ) -> list[Hazard]:
-    """Return the keys that a version brings back, unless its publisher has accepted that."""
-    items, (_, group, name) = context.registry.configuration, change.key
-    after, earlier = _documents([change.after]), []
+    """Return the keys that a version brings back, unless its publisher has accepted that.
+
+    `sources` holds the gateway's items, each with the number of its newest versions to search.
+    """
+    items, (_, group, own) = context.registry.configuration, change.key
+    after, earlier = _documents([change.after]), list[ConfigVersion]()
     if not change.after or KEY_REVIVED in change.after.accepted:
         return []
     if harm.gained_keys(after, before, context.now_s):
-        with suppress(NotFoundError):
-            earlier = [
-                await items.get(name, kept.version, group=group)
-                for kept in await items.history(name, group=group)
-                if not (kept.deleted or kept.audience or 0 < change.after.version <= kept.version)
-            ]
+        # The siblings of a published version may have changed since.
+        for name in [own] if change.is_published else filter(harm.holds_keys, sorted(sources)):
+            with suppress(NotFoundError):
+                numbers = [
+                    kept.version
+                    for kept in await items.history(name, group=group)
+                    if not (
+                        kept.deleted or kept.audience or 0 < change.after.version <= kept.version
+                    )
+                ]
+                for number in sorted(numbers, reverse=True)[: sources[name]]:
+                    earlier.append(await items.get(name, number, group=group))
     return [*harm.revived_keys(after, before, _documents(earlier), context.now_s)]
 
 

@@ -9,11 +9,13 @@ No log entry decides this. Of two concurrent versions, each is checked as if it 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
+from ssgovern.capabilities.configuration.item import PRESENT, Item
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.formats import (
     CompiledChange,
+    CompiledHistory,
     HazardFinder,
     claim_on,
 )
@@ -31,6 +33,14 @@ from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
+class _StoredHistory(NamedTuple):
+    """A copy of an item's history, which a worker thread may read."""
+
+    stored: tuple[bytes, ...]
+    oldest: int
+    movable: tuple[bytes, ...]
+
+
 def check_hazards(
     call: NativeRequest[Any],
     key: ServiceKey,
@@ -38,8 +48,13 @@ def check_hazards(
     version: pb.ConfigVersion,
     then: Callable[[], None],
     release: pb.ConfigAttempt | None = None,
+    *,
+    force: bool = False,
 ) -> None:
-    """Call `then` unless a compiled `version` is harmful, and record in it what `sent` accepts."""
+    """Call `then` unless a compiled `version` is harmful, and record in it what `sent` accepts.
+
+    `force` means that the publisher changes the item's siblings too.
+    """
     service: ConfigService = call.service
     claim = claim_on(key.service)
     format_ = None if claim is None else claim.format()
@@ -54,7 +69,12 @@ def check_hazards(
         # Promoting a trial needs no second acceptance.
         is_trial = restored.version == item.last and restored.HasField("audience")
         accepted.update(restored.accepted if is_trial else ())
-    history = () if item is None or is_edit else tuple(item.stored)
+    histories = [
+        _StoredHistory(
+            tuple(other.stored), other.oldest, () if other is item else _movable(other, force)
+        )
+        for other in (() if is_edit else service.revocation_records(key, claim))
+    ]
     siblings = service.siblings(key, claim.prefix, release)
     before = b"" if present is None else present.compiled
     change = CompiledChange(before, version.compiled, (), siblings, service.wall_ms() / 1000)
@@ -67,9 +87,9 @@ def check_hazards(
         version.accepted[:] = sorted({hazard.code for hazard in hazards})
         then()
 
-    is_long = format_.is_long(version.compiled, [before, *siblings, *history])
-    oldest = 0 if item is None else item.oldest
-    call.compute(_with_history, find, change, history, oldest, then=decide, long=is_long)
+    stored = (version for history in histories for version in history.stored)
+    is_long = format_.is_long(version.compiled, [before, *siblings, *stored])
+    call.compute(_with_histories, find, change, histories, then=decide, long=is_long)
 
 
 def check_secret_kept(
@@ -90,12 +110,25 @@ def check_secret_kept(
         refuse_unless_accepted(EMPTY_SECRET, message, sent.accepted)
 
 
-def _with_history(
-    find: HazardFinder, change: CompiledChange, history: Sequence[bytes], oldest: int
+def _movable(sibling: Item, force: bool) -> tuple[bytes, ...]:
+    """Return the versions of a sibling whose content another item may take over.
+
+    A release replaces the present version. A rename deletes it first, and a publisher that changes
+    several items may have replaced it a moment ago.
+    """
+    numbers = [sibling.number_of(PRESENT)]
+    if force or not sibling.newest:
+        numbers.append(sibling.last - 1)
+    return tuple(version.compiled for version in map(sibling.decoded, numbers) if version)
+
+
+def _with_histories(
+    find: HazardFinder, change: CompiledChange, histories: Sequence[_StoredHistory]
 ) -> list[ChangeWarning]:
-    def earlier() -> Iterator[bytes]:
-        for version in map(pb.ConfigVersion.FromString, unpack_all(history, oldest)):
+    def in_force(history: _StoredHistory) -> Iterator[bytes]:
+        for version in map(pb.ConfigVersion.FromString, unpack_all(history.stored, history.oldest)):
             if not version.HasField("audience"):
                 yield version.compiled
 
-    return find(change._replace(earlier=earlier()))
+    compiled = [CompiledHistory(in_force(history), history.movable) for history in histories]
+    return find(change._replace(histories=compiled))

@@ -26,13 +26,22 @@ class RelatedVersions(NamedTuple):
     """Those of each sibling that the publisher may not publish."""
 
 
+class CompiledHistory(NamedTuple):
+    """The compiled forms of an item's kept versions that were in force."""
+
+    versions: Iterable[bytes]
+    """Reading them is slow."""
+    movable: Sequence[bytes] = ()
+    """The versions whose content may be moving from this item to the changed one."""
+
+
 class CompiledChange(NamedTuple):
     """A change of one item, in compiled forms. An item that does not exist has empty bytes."""
 
     before: bytes
     after: bytes
-    earlier: Iterable[bytes]
-    """The item's kept versions that were in force. Reading them is slow."""
+    histories: Iterable[CompiledHistory]
+    """Those of the item and of its siblings, as far as `ItemFormat.records_revocations` holds."""
     siblings: Sequence[bytes]
     now_s: float
 
@@ -65,6 +74,8 @@ class ItemFormat(NamedTuple):
     """Describes a compiled form for a reviewer."""
     title: Callable[[str], str] | None = None
     """Returns the name by which people know an item."""
+    records_revocations: Callable[[str], bool] = lambda _: False
+    """Whether an item's old versions show what was revoked, so that they must not be purged."""
 
 
 class Compilation(NamedTuple):

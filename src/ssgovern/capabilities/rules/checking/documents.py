@@ -15,7 +15,7 @@ from ssgovern.capabilities.configuration.validating.formats import ItemFormat, R
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.entries import check_entry
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
-from ssgovern.capabilities.rules.checking.harm import finder_for
+from ssgovern.capabilities.rules.checking.harm import finder_for, holds_keys
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT, hidden_rules, is_impossible
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
 from ssgovern.capabilities.rules.sentences import sentence
@@ -250,4 +250,4 @@ def _title(item: str) -> str:
     return item if name is None else name.title
 
 
-FORMAT = ItemFormat(_compile, _is_long, _demands, finder_for, None, _sentences, _title)
+FORMAT = ItemFormat(_compile, _is_long, _demands, finder_for, None, _sentences, _title, holds_keys)

@@ -33,6 +33,12 @@ def finder_for(item: str) -> HazardFinder | None:
     return _of_item if name and name.kind in (*GATEWAY_KINDS, "switch") else None
 
 
+def holds_keys(item: str) -> bool:
+    """Whether an item is a document of consumers."""
+    name = DocumentName.from_item(item)
+    return name is not None and name.kind == "consumer"
+
+
 def _of_item(change: CompiledChange) -> list[ChangeWarning]:
     old, new = (_parsed([compiled]) for compiled in (change.before, change.after))
     kinds = {document.kind for document in (*old, *new)}
@@ -42,8 +48,9 @@ def _of_item(change: CompiledChange) -> list[ChangeWarning]:
     if gained := gained_keys(new, before, change.now_s):
         # Most versions have none of these keys, and need not be parsed.
         keys = {key.encode() for key, _ in gained}
-        earlier = (compiled for compiled in change.earlier if any(map(compiled.__contains__, keys)))
-        hazards += revived_keys(new, before, _parsed(earlier), change.now_s)
+        for versions, movable in change.histories:
+            if earlier := _parsed(form for form in versions if any(map(form.__contains__, keys))):
+                hazards += revived_keys(new, [*before, *_parsed(movable)], earlier, change.now_s)
     exposed = exposures(before, after, change.now_s, with_paths="entry" in kinds)
     hazards += (hazard for hazard, is_new in exposed if is_new)
     return [hazard.warning(needs_acceptance=not hazard.is_noted) for hazard in hazards]
