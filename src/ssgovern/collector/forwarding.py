@@ -1,6 +1,8 @@
 """Forwards accepted requests to another OTLP/HTTP receiver, from a thread of its own.
 
-OTLP requests are passed on as they arrived. Spans and logs from our SDK are converted to OTLP.
+OTLP requests are passed on as they arrived, except that spans are redacted like the stored ones.
+Spans and logs from our SDK are converted to OTLP.
+
 Invariants: the thread that writes to the store never waits for the receiver; the queue is bounded,
 and drops new requests when it is full; every item that the receiver has not accepted is counted as
 lost.
@@ -35,6 +37,7 @@ from ssgovern.collector.ingest.batch import (
 )
 from ssgovern.collector.ingest.deliveries import RESPONSES, Signal, TelemetryDelivery
 from ssgovern.collector.ingest.fields import EMITTER, LOG_ATTRIBUTES, LOG_BODY, SPAN_ENCODED
+from ssgovern.collector.ingest.redaction import redacted_request
 from ssgovern.collector.ingest.span_table import SpanTable
 from ssgovern.collector.store.records import level_of
 from ssgovern.collector.store.remote import RemoteSystem
@@ -107,10 +110,9 @@ class OtlpForwarder:
         """
         request = partial(ForwardedRequest, namespace=delivery.namespace)
         if delivery.signal != "report" and not batch.denied:
+            encode = partial(redacted_request if delivery.signal == "traces" else bytes, body)
             found = [
-                request(
-                    delivery.signal, items=batch.items, size_bytes=len(body), encode=lambda: body
-                )
+                request(delivery.signal, items=batch.items, size_bytes=len(body), encode=encode)
             ]
         else:
             # Rebuild the requests from the stored rows. The original body cannot be forwarded:

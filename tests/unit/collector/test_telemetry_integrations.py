@@ -141,6 +141,24 @@ def test_what_is_accepted_is_forwarded_once(forwarding: Stores, other: Recording
     assert (record.trace_id, record.time_unix_nano) == (line["trace_id"], NOW_MS * 10**6)
 
 
+@pytest.mark.parametrize("writable", [None, Reach([ServiceKey("*", "*", "mine")])])
+def test_forwarded_spans_lose_their_secrets_and_nothing_else(
+    forwarding: Stores, other: RecordingServer, writable: Reach | None
+) -> None:
+    """This holds for a whole request, and for the part of one that its sender may write."""
+    secrets = {"url.full": "http://a/b?key=hunter22", "http.request.header.cookie": "hunter22"}
+    sent = ExportTraceServiceRequest.FromString(
+        spans_of("mine", span(2, secrets), span()) + spans_of("bank", span(2, secrets))
+    )
+    if writable is None:
+        sent.resource_spans[0].scope_spans[0].scope.name = "library"
+    forwarding.send("traces", body := sent.SerializeToString(), writable=writable)
+    wait_until(lambda: other.received, lambda: other.received)
+    expected = ExportTraceServiceRequest.FromString(body.replace(b"hunter22", b"REDACTED"))
+    received = ExportTraceServiceRequest.FromString(other.received[0].body)
+    assert received.resource_spans[:] == expected.resource_spans[: 1 if writable else 2]
+
+
 def test_a_refused_request_is_retried_or_counted(
     forwarding: Stores, other: RecordingServer
 ) -> None:

@@ -15,7 +15,7 @@ from opentelemetry.proto.common.v1.common_pb2 import KeyValue
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from ssgovern.collector.ingest.batch import short
-from ssgovern.wire.pb.otlp_views_pb2 import SpanFieldsView
+from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView
 
 REDACTED = "REDACTED"
 """The word that OpenTelemetry's conventions prescribe."""
@@ -55,6 +55,18 @@ def redacted(encodings: Sequence[bytes], signs: list[Sign]) -> list[bytes]:
     return [
         _redacted_span(encoded, signs) if encoded in suspects else encoded for encoded in encodings
     ]
+
+
+def redacted_request(body: bytes) -> bytes:
+    """Return an encoded export request without the secrets of its spans."""
+    if not (signs := signs_in(body)):
+        return body
+    # The view keeps the fields that it does not declare.
+    request = EncodedSpansView.FromString(body)
+    for resource in request.resources:
+        for scope in resource.scopes:
+            scope.spans[:] = redacted(scope.spans[:], signs)
+    return request.SerializeToString()
 
 
 def _redacted_span(encoded: bytes, signs: list[Sign]) -> bytes:
