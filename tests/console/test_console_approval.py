@@ -292,6 +292,19 @@ def test_a_secret_edit_outlives_the_log_in_without_being_stored(
     expect(page.locator("#revealed")).to_contain_text("key: hush")
 
 
+def test_a_logout_removes_the_drafts_from_the_browser(opened: Callable[[str, str], Page]) -> None:
+    """A login that merely ends keeps them, so that no work is lost."""
+    page = opened("admin", ADMIN)
+    page.goto("/config/edit?item=left.yaml")
+    page.locator("textarea[name=content]").fill("password: hush\n")
+    page.context.clear_cookies()
+    enter(page, "admin", ADMIN)
+    assert "hush" in page.evaluate("JSON.stringify(localStorage)")
+    page.get_by_role("button", name="Log out").click()
+    page.wait_for_url("**/login*")
+    assert "hush" not in page.evaluate("JSON.stringify([localStorage, sessionStorage])")
+
+
 def test_a_preview_admits_that_it_could_not_check_a_rule(
     guarded: Guarded, opened: Callable[[str, str], Page]
 ) -> None:

@@ -1,5 +1,5 @@
 // Keeps the edit in the form of a text area with data-editor: as a draft in the browser's storage until it is
-// published or cancelled. A secret's text is never stored.
+// published or cancelled, or its author logs out (login.js). A secret's text is never stored.
 (() => {
   "use strict";
   const PREFIX = "ssgovern-draft:",

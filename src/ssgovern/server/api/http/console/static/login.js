@@ -58,5 +58,16 @@
       if (xhr.status === 403) renew();
     }),
   );
+  // A draft of drafts.js may hold a password. It goes at the click, because the request may fail.
+  document.getElementById("log-out")?.addEventListener("click", ({ currentTarget }) => {
+    const prefix = `ssgovern-draft:${currentTarget.dataset.user} `;
+    try {
+      for (const name of Object.keys(localStorage)) {
+        if (name.startsWith(prefix)) localStorage.removeItem(name);
+      }
+    } catch (error) {
+      console.warn("no drafts:", error.name);
+    }
+  });
   document.getElementById("sheet").addEventListener("close", () => poll && onEnded());
 })();
