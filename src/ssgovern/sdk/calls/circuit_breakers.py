@@ -138,7 +138,7 @@ class Circuit:
             window.calls += 1
             window.hits += 1
             self._in_a_row += 1
-            if (reason := self._why_open(now_s)) and self.group.may_open():
+            if (reason := self._why_open(now_s)) and self.group.may_open(self.key):
                 if now_s - self._closed_at_s > self.group.rule.longest_s:
                     self._openings = 0
                 self._open(now_s, reason)
@@ -195,6 +195,7 @@ class BreakerGroup:
     """The circuits of one rule: one per instance, one per method, or one for the service."""
 
     __slots__ = (
+        "_baseline",
         "_notify",
         "circuits",
         "errors",
@@ -217,6 +218,8 @@ class BreakerGroup:
         """
         self.population = 0
         """The number of available instances, for a breaker of level `instance`."""
+        self._baseline: frozenset[str] = frozenset()
+        """The available instances that are in no lane."""
         self.configure(rule)
 
     def __repr__(self) -> str:
@@ -257,21 +260,32 @@ class BreakerGroup:
         circuit = self.circuits[key] = Circuit(self, key)
         return circuit
 
-    def keep_only(self, keys: Iterable[str], now_s: float) -> None:
+    def keep_only(self, keys: Iterable[str], baseline: Iterable[str], now_s: float) -> None:
         """Drop the circuits of instances that are not in `keys`. Then close circuits if more are
         open than the rule's `never-more-than` allows.
+
+        That share also holds within `baseline`, the instances in no lane. Otherwise a lane's
+        members would count as spare capacity, and receive the calls of ordinary users.
         """
         available = dict.fromkeys(keys)
         self.population = len(available)
+        self._baseline = frozenset(key for key in baseline if key in available)
         self.circuits = {k: c for k, c in self.circuits.items() if k in available}
         self.opened = {k: c for k, c in self.opened.items() if k in available}
-        for circuit in list(self.opened.values())[self._opened_max() :]:
+        for circuit in self._opened_in_baseline()[self._opened_max(len(self._baseline)) :]:
+            circuit.close(now_s, "too few other instances are left")
+        for circuit in list(self.opened.values())[self._opened_max(self.population) :]:
             circuit.close(now_s, "too few other instances are left")
         self._plan_probes()
 
-    def may_open(self) -> bool:
-        """Whether one more circuit may open."""
-        return self.rule.level != "instance" or len(self.opened) < self._opened_max()
+    def may_open(self, key: str) -> bool:
+        """Whether the circuit of this key may open, beside those that are open."""
+        if self.rule.level != "instance":
+            return True
+        return len(self.opened) < self._opened_max(self.population) and (
+            key not in self._baseline
+            or len(self._opened_in_baseline()) < self._opened_max(len(self._baseline))
+        )
 
     def on_transition(self, circuit: Circuit, reason: str) -> None:
         """Note that a circuit opened or closed."""
@@ -285,8 +299,11 @@ class BreakerGroup:
         self._plan_probes()
         self._notify(circuit, reason)
 
-    def _opened_max(self) -> int:
-        return int(self.population * self.rule.never_more_than + 1e-9)
+    def _opened_in_baseline(self) -> list[Circuit]:
+        return [circuit for key, circuit in self.opened.items() if key in self._baseline]
+
+    def _opened_max(self, instances: int) -> int:
+        return int(instances * self.rule.never_more_than + 1e-9)
 
     def _plan_probes(self) -> None:
         by_calls = () if self.rule.probe.http else self.opened.values()

@@ -273,8 +273,9 @@ class CallTarget:
             upstreams = (self.upstreams[instance.id] for instance in web)
             self._http_lanes = LaneMap(self.name, upstreams, self.rules.lanes)
         available = [instance.id for instance in self.instances if instance.available]
+        baseline = [upstream.id for upstream in self.lanes.baseline]
         for group in (*self.ejections, self.default_ejection):
-            group.keep_only(available, self.runtime.clock())
+            group.keep_only(available, baseline, self.runtime.clock())
         self.selections.clear()
         self._find_plain_statuses()
 

@@ -15,6 +15,7 @@ from ssgovern.sdk.calls.circuit_breakers import (
     Circuit,
     SlidingCount,
 )
+from ssgovern.sdk.calls.context import lane
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.rules import limits
 
@@ -161,6 +162,27 @@ def test_never_more_than_a_share_is_ejected() -> None:
     gone = sorted(set("abcd") - set(left))
     ruled.list(gone)
     assert len(ruled.target.default_ejection.opened) == 1
+
+
+@pytest.mark.parametrize(("ordinary", "kept"), [("a", 1), ("ab", 1), ("abc", 2)])
+def test_ejection_sends_no_ordinary_call_into_a_lane(ordinary: str, kept: int) -> None:
+    """As many ordinary instances stay as without the lane, whose member can still be ejected."""
+    ruled = Ruled([*ordinary, *(instance(name, lane="gray") for name in "xyz")])
+    assert set(ruled.shares(200, outcomes={"*": 500})) == set(ordinary)
+    assert len(ruled.shares(100, outcomes={"*": 500})) == kept
+    with lane("gray"):
+        ruled.shares(200, outcomes={"x": 500})
+        assert set(ruled.shares(100)) == {"y", "z"}
+
+
+def test_the_last_ordinary_instance_returns_although_a_lane_has_members() -> None:
+    """An ejection ends when the other ordinary instances leave."""
+    member = instance("x", lane="gray")
+    ruled = Ruled([*"ab", member])
+    ruled.shares(200, outcomes={"a": 500})
+    assert set(ruled.shares(100)) == {"b"}
+    ruled.list(["a", member])
+    assert set(ruled.shares(100)) == {"a"}
 
 
 def test_the_last_ejection_gives_the_answer_if_the_rule_has_one() -> None:

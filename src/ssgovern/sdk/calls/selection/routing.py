@@ -36,7 +36,7 @@ class Selection:
 class LaneMap:
     """The instances of one service, grouped by lane."""
 
-    __slots__ = ("_baseline", "_callable", "_labels", "_service", "_shared", "members", "strict")
+    __slots__ = ("_callable", "_labels", "_service", "_shared", "baseline", "members", "strict")
 
     def __init__(
         self, service: str, upstreams: Iterable[Upstream], lanes: Sequence[LaneRule]
@@ -63,11 +63,12 @@ class LaneMap:
                 member for member in self._callable if accepts(member.labels)
             ]
         in_lanes = {member.id for members in self.members.values() for member in members}
-        self._baseline = [
+        self.baseline = [
             member
             for member in self._callable
             if member.id not in in_lanes and not member.labels.get("lane")
         ]
+        """The instances in no lane."""
 
     def candidates(
         self, lane: str, destination: Destination, avoided: Container[str]
@@ -78,7 +79,7 @@ class LaneMap:
         if destination.crosses_lanes:
             scopes = [self._callable]
         elif strict is None:
-            scopes += [self._baseline, self._callable]
+            scopes += [self.baseline, self._callable]
         healthy = [
             [upstream for upstream in scope if upstream.instance.healthy] for scope in scopes
         ]

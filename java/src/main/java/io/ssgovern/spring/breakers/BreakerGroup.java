@@ -11,6 +11,8 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.BiConsumer;
 import java.util.function.Consumer;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /** The circuits of one rule: one for each instance, one for each method, or one for the service. */
 public final class BreakerGroup {
@@ -25,6 +27,9 @@ public final class BreakerGroup {
 
   /** The number of available instances, or -1 unless each circuit stands for an instance. */
   private int population = -1;
+
+  /** The available instances that are in no lane. */
+  private Set<String> baseline = Collections.emptySet();
 
   /** The listener receives each circuit that opens or closes, with the reason, under the lock. */
   public BreakerGroup(BreakerRule rule, BiConsumer<Circuit, String> listener) {
@@ -52,18 +57,28 @@ public final class BreakerGroup {
     return known == null ? add(key) : known;
   }
 
-  /** Keeps only the circuits of these instances, and closes those above {@code never-more-than}. */
-  public synchronized void keepOnly(Set<String> available, double nowS) {
+  /**
+   * Keeps only the circuits of these instances, and closes those above {@code never-more-than}.
+   *
+   * <p>That share also holds among the instances in no lane. Otherwise a lane's members would count
+   * as spare capacity, and receive the calls of ordinary users.
+   */
+  public synchronized void keepOnly(Set<String> available, Set<String> inNoLane, double nowS) {
     population = available.size();
+    baseline = inNoLane.stream().filter(available::contains).collect(Collectors.toSet());
     circuits.keySet().retainAll(available);
     changeOpened(all -> all.keySet().retainAll(available));
-    opened.values().stream()
-        .skip(openedMax())
-        .forEach(circuit -> circuit.close(nowS, "too few other instances are left"));
+    Consumer<Circuit> close = circuit -> circuit.close(nowS, "too few other instances are left");
+    openedInBaseline().skip(openedMax(baseline.size())).forEach(close);
+    opened.values().stream().skip(openedMax(population)).forEach(close);
   }
 
-  boolean mayOpen() {
-    return population < 0 || opened.size() < openedMax();
+  boolean mayOpen(String key) {
+    if (population < 0) {
+      return true;
+    }
+    return opened.size() < openedMax(population)
+        && (!baseline.contains(key) || openedInBaseline().count() < openedMax(baseline.size()));
   }
 
   void onTransition(Circuit circuit, String reason) {
@@ -93,7 +108,11 @@ public final class BreakerGroup {
     opened = changed;
   }
 
-  private int openedMax() {
-    return (int) (population * rule.neverMoreThan + 1e-9);
+  private Stream<Circuit> openedInBaseline() {
+    return opened.values().stream().filter(circuit -> baseline.contains(circuit.key));
+  }
+
+  private int openedMax(int instances) {
+    return (int) (instances * rule.neverMoreThan + 1e-9);
   }
 }

@@ -135,7 +135,7 @@ public final class Circuit {
     long failures = window.marked(nowS);
     BreakerRule rule = group.rule();
     boolean hasRatio = calls >= rule.ofAtLeast && (double) failures / calls >= rule.ratio;
-    if ((inRow >= rule.inRow || hasRatio) && group.mayOpen()) {
+    if ((inRow >= rule.inRow || hasRatio) && group.mayOpen(key)) {
       openings = nowS - closedS > rule.longestS ? 0 : openings;
       open(
           nowS,

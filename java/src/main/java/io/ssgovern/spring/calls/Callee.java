@@ -74,7 +74,9 @@ public final class Callee {
     upstreams = kept;
     guard.hasInstances = !kept.isEmpty();
     Guard.Plan plan = guard.plan;
-    plan.ofInstances.forEach(group -> group.keepOnly(available, nowS));
+    Set<String> baseline = new HashSet<>();
+    target.baseline.forEach(instance -> baseline.add(instance.id));
+    plan.ofInstances.forEach(group -> group.keepOnly(available, baseline, nowS));
     planned = plan;
     listed = target;
   }

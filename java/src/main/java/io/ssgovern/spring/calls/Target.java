@@ -129,10 +129,13 @@ public final class Target {
   public final Rules rules;
   public final List<Instance> instances;
   public final Membership membership;
+
+  /** The instances in no lane. */
+  final List<Instance> baseline;
+
   private final String memberKey;
   private final Json source;
   private final Map<String, List<Instance>> members = new HashMap<>();
-  private final List<Instance> baseline;
   private final Map<List<Object>, Pool> pools = new ConcurrentHashMap<>();
   private volatile Target later;
 

@@ -6,12 +6,16 @@ import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.ssgovern.spring.breakers.BreakerGroup;
+import io.ssgovern.spring.breakers.Circuit;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Rules;
 import io.ssgovern.spring.runtime.FakeRuntime;
 import io.ssgovern.spring.threads.Waits;
+import java.util.ArrayList;
 import java.util.Collections;
+import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -166,6 +170,34 @@ class GuardTest {
     hurried.skipWaits();
     assertEquals("limit", hurried.refusal().kind);
     assertNotNull(begin(guard).ticket());
+  }
+
+  /** Regression: the last ordinary instance was ejected, and its calls went to a lane's member. */
+  @Test
+  void membersOfLanesAreNoSpareCapacityForEjection() {
+    Guard guard =
+        runtime.guard(Guard.Place.OUTGOING, rules("breakers", "'level':'instance'," + BREAKER));
+    Callee callee = new Callee(guard);
+    BreakerGroup ejection = guard.plan.ofInstances.get(0);
+    callee.list(listing("a", "b", "gray1", "gray2", "gray3", "gray4"));
+    for (String id : new String[] {"a", "b", "gray1"}) {
+      Circuit circuit = ejection.circuit(id);
+      circuit.record(circuit.permit(), true, runtime.nowS);
+    }
+    assertEquals("[a, gray1]", ejection.opened().keySet().toString());
+    callee.list(listing("a", "gray1", "gray2", "gray3", "gray4"));
+    assertEquals("[gray1]", ejection.opened().keySet().toString());
+  }
+
+  /** Instances whose ids begin with "gray" are in that lane. */
+  private static Target listing(String... ids) {
+    List<Target.Instance> instances = new ArrayList<>();
+    for (String id : ids) {
+      String lane = id.startsWith("gray") ? "gray" : "";
+      instances.add(
+          new Target.Instance(id, id, 80, 100, true, "", Collections.singletonMap("lane", lane)));
+    }
+    return Target.UNKNOWN.with(instances, 0);
   }
 
   @Test
