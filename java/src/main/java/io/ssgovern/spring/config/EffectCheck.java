@@ -76,6 +76,13 @@ final class EffectCheck {
     return doubted;
   }
 
+  /** Returns the properties in doubt that Spring or a bean is known to have read at the start. */
+  Set<String> readAtStart(EnvironmentDiff change) {
+    Set<String> keys = inDoubt(change);
+    keys.removeIf(key -> !key.matches(OF_SPRING) && !isBound(key, prefixed -> !follows(prefixed)));
+    return keys;
+  }
+
   private boolean isBound(String key, Predicate<BindingPoints.Prefixed> kind) {
     BoundConfigurationProperties bound =
         beans.getBeanProvider(BoundConfigurationProperties.class).getIfUnique();

@@ -39,6 +39,9 @@ public final class ItemFollower implements SmartApplicationListener, PolledItems
   /** Null until the application has started. */
   private volatile OwnPoll ownPoll;
 
+  /** Null until the application has started. */
+  private volatile ItemRefresher refresher;
+
   // The lock on this guards the remaining fields, and is never held during a refresh.
   private Map<ItemImport, Item> received;
 
@@ -80,6 +83,7 @@ public final class ItemFollower implements SmartApplicationListener, PolledItems
       }
     } else if (((ApplicationStartedEvent) event).getApplicationContext() == context) {
       ItemRefresher refresh = new ItemRefresher(context, imports);
+      refresher = refresh;
       refresh.publishTexts(Collections.emptyMap());
       // Only now, so that the cache has nothing with which a start has failed.
       imports.poll.store(imports.used);
@@ -106,6 +110,11 @@ public final class ItemFollower implements SmartApplicationListener, PolledItems
         .filter(wanted -> used.get(wanted) == Item.UNKNOWN)
         .map(ItemImport::toString)
         .collect(Collectors.toList());
+  }
+
+  @Override
+  public boolean needsRestart() {
+    return refresher != null && refresher.missedItemsAtStart();
   }
 
   @Override

@@ -20,6 +20,8 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.availability.AvailabilityChangeEvent;
+import org.springframework.boot.availability.LivenessState;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
@@ -63,6 +65,7 @@ final class ItemRefresher {
   private RemovedProperties removals;
   private Rebinder rebinder;
   private String warning = "";
+  private volatile boolean missedItemsAtStart;
 
   ItemRefresher(ConfigurableApplicationContext context, ImportedItems imports) {
     this.context = context;
@@ -74,6 +77,11 @@ final class ItemRefresher {
     if (routes != null) {
       context.addApplicationListener(routes);
     }
+  }
+
+  /** Whether beans keep the local defaults that they got in place of an item that came late. */
+  boolean missedItemsAtStart() {
+    return missedItemsAtStart;
   }
 
   /** Returns what to tell the nodes. */
@@ -139,6 +147,26 @@ final class ItemRefresher {
       warn(change);
     }
     LOG.info("using " + ImportedItems.describe(items) + "; changed properties: " + change.keys);
+    if (old.containsValue(Item.UNKNOWN)) {
+      checkLateItems(old);
+    }
+  }
+
+  /** Asks for a restart if the refresh could not make up for the items that the start lacked. */
+  private void checkLateItems(Map<ItemImport, Item> old) {
+    Map<ItemImport, Item> withoutLate = new LinkedHashMap<>(imports.used);
+    withoutLate.replaceAll((wanted, item) -> old.get(wanted) == Item.UNKNOWN ? Item.UNKNOWN : item);
+    EnvironmentDiff late = new EnvironmentDiff(with(withoutLate), environment);
+    Set<String> missed = stale(late);
+    missed.addAll(new EffectCheck(beans, bindings, routes != null).readAtStart(late));
+    if (!missed.isEmpty()) {
+      missedItemsAtStart = true;
+      LOG.error(
+          "this instance does not register until it is restarted, because it started without its"
+              + " configuration, and a refresh cannot apply "
+              + String.join(", ", missed));
+      AvailabilityChangeEvent.publish(context, LivenessState.BROKEN);
+    }
   }
 
   /** Names every change since the start that is not known to be in effect. */

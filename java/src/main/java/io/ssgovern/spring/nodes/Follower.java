@@ -164,6 +164,11 @@ public final class Follower implements AutoCloseable {
     return items == null ? Collections.emptyList() : items.unknown();
   }
 
+  /** Whether beans keep their local defaults, because an optional item arrived after the start. */
+  public boolean needsRestart() {
+    return items != null && items.needsRestart();
+  }
+
   /** Returns whether the last poll has shown that an answer of {@code getReporting} still holds. */
   public boolean isReportingCurrent(String tag) {
     return !tag.isEmpty() && tag.equals(poll.reporting);

@@ -16,6 +16,12 @@ public interface PolledItems {
   /** Names the items that the application runs without, because no node has answered for them. */
   List<String> unknown();
 
+  /**
+   * Whether an item arrived too late for the beans that read it. This becomes true before {@link
+   * #unknown} omits the item.
+   */
+  boolean needsRestart();
+
   /** While the process's poll does not carry the items, they use their own. */
   void setCarried(boolean isCarried);
 

@@ -302,6 +302,9 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       }
       return false;
     }
+    if (follower.needsRestart()) {
+      return false;
+    }
     String obstacle = follower.obstacle();
     // The details in brackets differ from node to node.
     String kind = obstacle.replaceFirst("(?s) [(].*", "");

@@ -30,7 +30,12 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
+import org.springframework.boot.availability.ApplicationAvailability;
+import org.springframework.boot.availability.ApplicationAvailabilityBean;
+import org.springframework.boot.availability.LivenessState;
 import org.springframework.boot.context.config.ConfigDataEnvironmentPostProcessor;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
 import org.springframework.boot.context.event.ApplicationStartedEvent;
@@ -134,6 +139,38 @@ class ItemsInPollTest {
   @ParameterizedTest
   @CsvSource({"web.properties,1", "absent.properties,"})
   void registrationWaitsForAnOptionalItem(String name, String title) throws InterruptedException {
+    startWithoutOptionalItem(name);
+    waitUntil(this::hasRegistered);
+    assertEquals(title, environment.getProperty("title"));
+  }
+
+  /** Regression: it registered once the item had arrived, and served with its local defaults. */
+  @ParameterizedTest
+  @ValueSource(strings = {"password=real", "spring.data.redis.host=real"})
+  void optionalItemThatNeedsRestartKeepsTheInstanceOut(String content) throws InterruptedException {
+    versions.set(0, content);
+    context.register(ReadOnce.class, ApplicationAvailabilityBean.class);
+    startWithoutOptionalItem("web.properties");
+    untilReported("[t1 1]");
+    versions.add(content + "\ntitle=2");
+    untilReported("[t2 2]");
+    assertEquals(
+        LivenessState.BROKEN, context.getBean(ApplicationAvailability.class).getLivenessState());
+    // Starting the registration again makes it decide at once.
+    context.publishEvent(new ApplicationReadyEvent(new SpringApplication(), null, context, null));
+    assertFalse(hasRegistered());
+  }
+
+  static class ReadOnce {
+    @Value("${password:local}")
+    String password;
+  }
+
+  private boolean hasRegistered() {
+    return node.requests.stream().anyMatch(request -> request.startsWith("PUT"));
+  }
+
+  private void startWithoutOptionalItem(String name) throws InterruptedException {
     environment.getPropertySources().stream()
         .filter(source -> source.getSource() instanceof ImportSlot)
         .forEach(source -> environment.getPropertySources().remove(source.getName()));
@@ -144,10 +181,8 @@ class ItemsInPollTest {
     createBeans();
     context.getBean(Follower.class).own.awaitReady();
     context.publishEvent(new ApplicationReadyEvent(new SpringApplication(), null, context, null));
-    assertTrue(node.requests.stream().noneMatch(request -> request.startsWith("PUT")));
+    assertFalse(hasRegistered());
     context.publishEvent(new ApplicationStartedEvent(new SpringApplication(), null, context, null));
-    waitUntil(() -> node.requests.stream().anyMatch(request -> request.startsWith("PUT")));
-    assertEquals(title, environment.getProperty("title"));
   }
 
   @Test
