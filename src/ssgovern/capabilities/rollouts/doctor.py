@@ -91,8 +91,11 @@ async def _ignoring_callers(rollout: Rollout, registry: Registry) -> list[str]:
 async def _without_verdicts(registry: Registry) -> AsyncIterator[Finding]:
     async def services(**fields: object) -> set[str]:
         scope = {"namespace": registry.namespace, "since": "1h", "points": 4}
-        query = OutcomesQuery.model_validate(scope | fields).model_dump_json().encode()
-        request = telemetry_pb2.TelemetryQueryRequest(kind=OutcomesQuery.kind, query_json=query)
+        # During an upgrade, a node rejects the fields that its version lacks.
+        query = OutcomesQuery.model_validate(scope | fields).model_dump_json(exclude_unset=True)
+        request = telemetry_pb2.TelemetryQueryRequest(
+            kind=OutcomesQuery.kind, query_json=query.encode()
+        )
         answer = await registry.capability("telemetry").ask(
             "query", request, telemetry_pb2.TelemetryQueryResponse, repeatable=True
         )

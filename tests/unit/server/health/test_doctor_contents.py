@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from types import SimpleNamespace as Canned
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -73,6 +74,14 @@ def test_callers_that_ignore_a_rollout(by: str) -> None:
     registry.subscribers = AsyncMock(return_value=Canned(subscribers=subscribers))
     named = ["advice rollout-ignored: shop (Eureka) at 10.0.0.7"]
     assert said(rollouts.check, registry) == (named if by == "shares" else [])
+
+
+def test_the_query_for_verdicts_has_no_needless_field() -> None:
+    """The new `doctor` runs before an upgrade, when the nodes reject fields that they lack."""
+    registry = with_rollout({})
+    said(rollouts.check, registry)
+    _, request, _ = registry.capability.return_value.ask.call_args.args
+    assert set(json.loads(request.query_json)) == {"namespace", "since", "points"}
 
 
 def with_rollout(fields: dict[str, Any]) -> Mock:
