@@ -24,6 +24,8 @@ from benchmarks.protocols.nacos_cases import port_pair
 
 RNACOS, RNACOS_VERSION = "r-nacos", "0.8.8"
 _RNACOS_ROOT = BUILT / f"rnacos-{RNACOS_VERSION}"
+_SCHEMA = "META-INF/mysql-schema.sql"
+_SCHEMA_MODULES = re.compile(r"/nacos-(config|datasource-plugin-mysql)-\d")
 _STARTED = "Nacos started successfully"
 """Nacos opens its gRPC port early, and refuses requests until it has printed this."""
 _API_STARTED = "Nacos Server API started successfully"
@@ -96,9 +98,10 @@ def cluster_settings(ports: list[int], database_port: int) -> dict[str, str]:
 def schema_in(jar: Path) -> list[str]:
     """Return the statements that create Nacos's tables."""
     with zipfile.ZipFile(jar) as outer:
-        name = next(entry for entry in outer.namelist() if re.search(r"/nacos-config-\d", entry))
-        with zipfile.ZipFile(io.BytesIO(outer.read(name))) as inner:
-            script = inner.read("META-INF/mysql-schema.sql").decode()
+        # Newer versions of Nacos 3 have moved the script into the plugin.
+        modules = filter(_SCHEMA_MODULES.search, outer.namelist())
+        paths = (zipfile.Path(io.BytesIO(outer.read(name)), _SCHEMA) for name in modules)
+        script = next(filter(zipfile.Path.exists, paths)).read_text("utf-8")
     return re.findall(r"(?ms)^(?:CREATE|INSERT) .*?;\s*$", script)
 
 
