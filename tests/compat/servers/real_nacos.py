@@ -1,7 +1,8 @@
 """Starts real Nacos servers on free ports of 127.0.0.1, with or without authentication.
 
 No package registry has the server, so `NACOS_JAR` names the `nacos-server.jar` of Nacos 2, and
-`NACOS3_JAR` that of Nacos 3. A test that needs a missing one is skipped.
+`NACOS3_JAR` that of Nacos 3.0, whose v1 API some tests use to prepare their data. A test that needs
+a missing one is skipped.
 """
 
 from __future__ import annotations
