@@ -17,7 +17,7 @@ from benchmarks.harness import security
 from benchmarks.harness.contender import HOST, Address
 from benchmarks.harness.load import LoadError
 from benchmarks.harness.nodes import GROUP, NAMESPACE
-from ssgovern.model import Instance, NodeId, ServiceKey, instance_id, session_id_of, shard_of
+from ssgovern.model import Instance, NodeId, ServiceKey, session_id_of, shard_of
 from ssgovern.sdk.client.connections import addresses
 from ssgovern.sdk.client.connections.heartbeats import (
     QUIET_BEATS_PER_REQUEST,
@@ -65,6 +65,9 @@ class IdleLink(asyncio.Protocol):
 
     def __init__(self, *, only_follows: bool) -> None:
         self._only_follows = only_follows
+        # A client sends every fifth quiet heartbeat as a request, but none within the measured
+        # time. To get the same mix, a fifth of the quiet connections send only requests.
+        self._sends_only_requests = only_follows and random.random() < 1 / QUIET_BEATS_PER_REQUEST
         self._reader = FrameReader()
         self._answer: asyncio.Future[bytes] | None = None
         self._beats: HeartbeatSchedule | None = None
@@ -91,12 +94,8 @@ class IdleLink(asyncio.Protocol):
         )
         answer = await self.request(MessageType.HELLO, hello.SerializeToString())
         self.transport.write(encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b""))
-        # A direct connection sends every fifth quiet heartbeat as a request, but none within the
-        # measured time. To get the same mix, a fifth of the connections act as if behind a proxy.
-        is_direct = random.random() >= 1 / QUIET_BEATS_PER_REQUEST
-        local_address = instance_id(*self.transport.get_extra_info("sockname")) if is_direct else ""
         welcome = native_pb2.HelloResponse.FromString(answer)
-        self._beats, self.relays = HeartbeatSchedule(welcome, local_address), welcome.relays
+        self._beats, self.relays = HeartbeatSchedule(welcome), welcome.relays
         start_keepalive(self.transport, self._beats.keepalive_s)
 
     async def request(self, type_: int, body: bytes) -> bytes:
@@ -110,6 +109,8 @@ class IdleLink(asyncio.Protocol):
         if self._beats is None or self.error:
             return
         beat = self._beats.next_beat(now_s, only_follows=self._only_follows)
+        if beat is HeartbeatKind.ONE_WAY and self._sends_only_requests:
+            beat = HeartbeatKind.REQUEST
         if beat is HeartbeatKind.REQUEST:
             self._sent_s = now_s
             self.transport.write(self._report() + _HEARTBEATS[self._only_follows])

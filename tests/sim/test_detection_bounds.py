@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Callable, Coroutine, Iterator
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -17,6 +18,7 @@ import pytest
 
 from ssgovern.core.controller.rows import PlacementRow
 from ssgovern.model import NodeId, ServiceKey, SessionId, shard_of
+from ssgovern.sdk.client.connections import links
 from ssgovern.sdk.client.connections.links import NodeLink
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.sdk.client.subscriptions.subscription import Subscription
@@ -36,10 +38,38 @@ NETWORK_S = 0.02
 """The allowance for a few round trips."""
 
 
+async def start_sidecar(host: str) -> None:
+    """Send the later connections of this process through a TCP proxy on its own machine."""
+    loop = asyncio.get_running_loop()
+    dial = loop.create_connection
+
+    async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            while chunk := await reader.read(1 << 16):
+                writer.write(chunk)
+
+    async def forward(
+        target: tuple[str, int], requests: asyncio.StreamReader, client: asyncio.StreamWriter
+    ) -> None:
+        replies = asyncio.StreamReader()
+        with closing(client), suppress(OSError):
+            opened = await dial(lambda: asyncio.StreamReaderProtocol(replies), *target)
+            node = asyncio.StreamWriter(*opened, replies, loop)
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(copy(requests, node))
+                tasks.create_task(copy(replies, client))
+
+    async def divert(make: Callable[[], asyncio.Protocol], node_host: str, port: int) -> object:
+        server = await asyncio.start_server(partial(forward, (node_host, port)), "0.0.0.0", 0)
+        return await dial(make, host, server.sockets[0].getsockname()[1])
+
+    loop.create_connection = divert  # type: ignore[method-assign, assignment]
+
+
 class Client:
     """A connected SDK client on a machine of its own."""
 
-    def __init__(self, world: World, name: str, address: str) -> None:
+    def __init__(self, world: World, name: str, address: str, *, has_sidecar: bool = False) -> None:
         self.world = world
         self.name = name
         self.registry: Registry
@@ -47,6 +77,8 @@ class Client:
         connected: list[None] = []
 
         async def main(runtime: SimRuntime) -> None:
+            if has_sidecar:
+                await start_sidecar(name)
             async with connect(address, runtime=runtime) as self.registry:
                 connected.append(None)
                 await asyncio.Event().wait()
@@ -79,7 +111,7 @@ class Client:
 class Rig:
     """Three nodes with two copies of each shard, a provider, and its callers."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, *, has_sidecars: bool = False) -> None:
         self.world = world
         self.nodes: dict[NodeId, Node] = {}
         self.processes: dict[NodeId, Process] = {}
@@ -99,14 +131,13 @@ class Rig:
         self.provider.run(self.provider.registry.register(self.service, port=80, instance_id="a"))
         self.callers: list[Client] = []
         for number in range(CALLERS):
-            caller = Client(world, f"caller-{number}", address)
+            caller = Client(world, f"caller-{number}", address, has_sidecar=has_sidecars)
             caller.registry._session._nodes.ranking.uses_home = False
             caller.run(caller.registry.register(own, port=80))
             caller.run(caller.follow(self.service))
             self.callers.append(caller)
             world.run(world.now + 2.0 / CALLERS)
         world.run(world.now + 4.0)
-        assert len(self.quiet_at()) == CALLERS
 
     async def _node(self, number: NodeId, config: ServerConfig, runtime: SimRuntime) -> None:
         self.nodes[number] = Node(config, runtime)
@@ -150,7 +181,9 @@ class Rig:
 @pytest.fixture
 def rig() -> Iterator[Rig]:
     with few_shards(8), World(1) as world:
-        yield Rig(world)
+        rig = Rig(world)
+        assert len(rig.quiet_at()) == CALLERS
+        yield rig
         assert not world.errors, world.errors
 
 
@@ -206,6 +239,25 @@ def test_a_drain_waits_at_most_5_s_for_a_lost_subscriber(rig: Rig) -> None:
     draining = rig.provider.registry.drain(rig.service, "a", timeout=5.0)
     assert rig.provider.run(draining, 5.0).complete
     assert not any(caller.followed.is_current for caller in rig.callers)
+
+
+@pytest.mark.parametrize("blinded_by", ["sidecar", "sandbox"])
+def test_a_drain_outlasts_a_subscriber_without_keepalive(
+    blinded_by: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A proxy answers probes itself, and a sandbox reports every packet's age as 0."""
+    if blinded_by == "sandbox":
+        monkeypatch.setattr(links, "since_last_packet_s", lambda _transport: 0.0)
+    with few_shards(8), World(1) as world:
+        rig = Rig(world, has_sidecars=blinded_by == "sidecar")
+        assert all(caller.followed.is_current for caller in rig.callers)
+        for caller, node in itertools.product(rig.callers, rig.nodes):
+            if node != rig.home:
+                rig.cut(caller, node)
+        draining = rig.provider.registry.drain(rig.service, "a", timeout=6.0)
+        assert rig.provider.run(draining, 6.0).complete
+        assert not any(caller.followed.is_current for caller in rig.callers)
+        assert not world.errors, world.errors
 
 
 def test_a_drain_keeps_a_subscriber_that_stalls_briefly(rig: Rig) -> None:

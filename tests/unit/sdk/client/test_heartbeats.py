@@ -72,14 +72,19 @@ def test_other_messages_show_that_the_node_lives() -> None:
 
 
 @pytest.mark.parametrize("seen_as", ["", "127.0.0.6:51000", "10.0.0.7:51000"])
-def test_a_quiet_connection_sends_one_request_per_grant(seen_as: str) -> None:
-    """If a proxy may be in between, every quiet heartbeat is answered."""
-    sent = answered(schedule(seen_as=seen_as), 40, only_follows=True)
-    assert sent == ([HeartbeatKind.NOTHING] * 19 + [HeartbeatKind.REQUEST]) * 2
+def test_a_connection_through_a_proxy_is_never_quiet(seen_as: str) -> None:
+    """A proxy may be in between unless the node sees the client's own address and port."""
+    assert not schedule(seen_as=seen_as).may_be_quiet(1.0)
+
+
+def test_a_connection_is_quiet_only_if_the_kernel_times_its_packets() -> None:
+    """One time above 0 proves that, so a later packet that has just arrived changes nothing."""
+    beats = schedule(seen_as=LOCAL)
+    assert [*map(beats.may_be_quiet, (0.0, 0.0, 1.0, 0.0))] == [False, False, True, True]
 
 
 def test_a_direct_quiet_connection_sends_mostly_one_way() -> None:
-    """Without a proxy, heartbeats are as frequent, but only every fifth is answered."""
+    """It sends one heartbeat for each grant, and only every fifth is answered."""
     sent = answered(schedule(seen_as=LOCAL), 200, only_follows=True)
     assert sent[19::20] == ([HeartbeatKind.ONE_WAY] * 4 + [HeartbeatKind.REQUEST]) * 2
     assert sent.count(HeartbeatKind.NOTHING) == 190

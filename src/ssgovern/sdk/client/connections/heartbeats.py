@@ -6,7 +6,7 @@ be *quiet*: with the node's permission it sends one heartbeat per `quiet_ms` and
 
 Between requests, TCP acknowledgements show that the node is still reachable. `last_packet_s` is the
 time since the last packet from the node's machine; TCP keepalive keeps that time short while the
-network works. A proxy acknowledges packets itself, so behind one all quiet beats are requests.
+network works. A proxy acknowledges packets itself, so a connection through one is never quiet.
 
 Invariants: a silent node is detected early enough to reconnect before the session expires, if the
 time to live allows it; a connection is quiet only while the node's latest response permits it, and
@@ -28,7 +28,7 @@ Any message from the node resets the count.
 """
 _BEATS_PER_REQUEST_MAX = 5
 QUIET_BEATS_PER_REQUEST = 5
-"""Applies to direct connections. Some requests remain, for proxies that keep the client's port."""
+"""Some requests remain, for proxies that keep the client's address and port."""
 _INTERVAL_MS_MIN = 10
 _ACKNOWLEDGEMENT_S = 0.5
 """The time allowed for the acknowledgement of a keepalive probe."""
@@ -52,6 +52,7 @@ class HeartbeatSchedule:
 
     __slots__ = (
         "_beats_per_request",
+        "_has_packet_times",
         "_is_direct",
         "_one_way_left",
         "_quiet_one_way_left",
@@ -64,6 +65,7 @@ class HeartbeatSchedule:
 
     def __init__(self, hello: native_pb2.HelloResponse, local_address: str = "") -> None:
         self._is_direct = bool(local_address) and hello.client_address == local_address
+        self._has_packet_times = False
         interval_ms = max(hello.heartbeat_interval_ms, _INTERVAL_MS_MIN)
         self.interval_s = interval_ms / 1000.0
         # Only some beats are requests, which the node answers. Compute how many beats may pass
@@ -100,6 +102,12 @@ class HeartbeatSchedule:
     def is_silent(self) -> bool:
         """Whether the node has been silent for so long that the connection must be dropped."""
         return self.silent >= SILENT_BEATS_MAX
+
+    def may_be_quiet(self, last_packet_s: float) -> bool:
+        """Return whether TCP keepalive would reveal a broken path. Call this before each beat."""
+        # Without keepalive, and in sandboxes such as gVisor, that time is always 0.
+        self._has_packet_times |= last_packet_s > 0.0
+        return self._is_direct and self._has_packet_times
 
     def next_beat(
         self, now_s: float, *, only_follows: bool, last_packet_s: float = 0.0
@@ -147,7 +155,7 @@ class HeartbeatSchedule:
         if response.quiet_ms and self._quiet_until_s is None:
             self._quiet_s = response.quiet_ms / 1000.0
             self._quiet_until_s = sent_s + self._quiet_s
-            self._quiet_one_way_left = QUIET_BEATS_PER_REQUEST - 1 if self._is_direct else 0
+            self._quiet_one_way_left = QUIET_BEATS_PER_REQUEST - 1
 
     def on_timeout(self, *, received: bool, last_packet_s: float = 0.0) -> None:
         """Handle an unanswered request; `received` is whether the node sent anything else."""

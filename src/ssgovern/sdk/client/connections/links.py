@@ -628,7 +628,8 @@ class NodeLinks:
             beats.keepalive_s = 0
         while not self._closing.is_set():
             now_s, last_packet_s = loop.time(), _last_packet_s(channel, beats)
-            may_be_quiet = beats.keepalive_s > 0 and not (link.used or channel.in_flight)
+            is_busy = link.used or channel.in_flight
+            may_be_quiet = beats.may_be_quiet(last_packet_s) and not is_busy
             only_follows = may_be_quiet and self._owner.only_follows(link)
             beat = beats.next_beat(now_s, only_follows=only_follows, last_packet_s=last_packet_s)
             due = now_s + beats.pause_s(beat, last_packet_s, now_s)
