@@ -62,3 +62,17 @@ def test_a_frame_and_its_scripts_stay_on_one_version(
         assert len(context.cookies()) == cookies
         context.clear_cookies()
         assert len({*frame.evaluate(INSTANCES_REACHED)}) == 2
+
+
+def test_a_fetched_page_and_its_scripts_stay_on_one_version(
+    browser: Browser, gateway: Gateway
+) -> None:
+    """A micro-frontend's shell loads a page with `fetch`, which does not ask for HTML."""
+    with browser.new_context(ignore_https_errors=True) as context:
+        page = context.new_page()
+        page.goto(f"https://127.0.0.1:{gateway.tls_port}/portal")
+        page.evaluate("""async () => {
+            const fetched = await fetch("/app/", {headers: {"x-reply-content-type": "text/html"}});
+            document.body.textContent = await fetched.text();
+        }""")
+        assert len({*page.evaluate(INSTANCES_REACHED)}) == 1

@@ -173,7 +173,8 @@ class Gateway:
         own["access-control-allow-origin"] = "*"
         own |= {name[8:]: value for name, value in seen.items() if name.startswith("x-reply-")}
         status = int(own.pop("status", 206 if "range" in seen else 200))
-        return web.json_response(seen | more, headers=own, status=status)
+        own.setdefault("content-type", "application/json; charset=utf-8")
+        return web.Response(body=json.dumps(seen | more).encode(), headers=own, status=status)
 
 
 @contextmanager

@@ -163,6 +163,17 @@ def test_a_body_beyond_the_limit_reaches_no_service(
         assert len(socket.recv(60)) == 2_000
 
 
+FETCHED = [
+    ("/app", "200", "text/html; charset=utf-8", True),
+    ("/", "304", "", True),
+    ("/index.html?a=b", "304", "", True),
+    ("/", "200", "application/json", False),
+    ("/app.js", "304", "", False),
+    ("/app.js", "404", "text/html", False),
+]
+"""Paths that a script may fetch, the status and type of the response, and whether it is a page."""
+
+
 @pytest.mark.parametrize(
     "more",
     [
@@ -207,10 +218,22 @@ def test_a_rollout_keeps_a_browser_on_one_version(
     assert script.headers["cache-control"] == ("public" if "public" in more else None)
     assert ("cookie" in script.seen) == ("set-cookie" in script.headers) == ("remove" not in more)
     assert "ssg-browser" not in script.seen
+    for path, status, content_type, is_page in FETCHED:
+        asked = {"x-reply-status": status, "x-reply-content-type": content_type}
+        reply = gateway.call(f"/shop{path}", {"accept": "*/*", **asked})
+        assert len(own_cookies(reply)) == (2 if is_page else 0), (path, status, content_type)
+        assert ("private" in ",".join(reply.headers.get_all("cache-control", []))) == is_page
+    html = {"x-reply-content-type": "text/html"}
+    assert own_cookies(gateway.call("/shop/", {"cookie": cookie, **html})) == []
+    fetched = gateway.call("/shop/", html)
+    for header in own_cookies(fetched):
+        assert reached(header.partition(";")[0], "*/*") == {fetched.seen["instance"]}
     step(2, 1, 1)
     assert (reached(cookie, "*/*"), reached(cookie, "text/html")) == ({ports[1]}, {*ports[:2]})
     step(1, 1, 0)
     assert reached(cookie, "text/html") == reached(cookie, "*/*") == {ports[0]}
+    gateway.load(f"{HEAD}- {{forward: old{more}}}")
+    assert own_cookies(gateway.call("/shop/", html)) == []
 
 
 def test_the_mark_of_a_failure_does_not_reach_the_user(gateway: Gateway) -> None:

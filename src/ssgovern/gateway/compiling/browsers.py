@@ -2,7 +2,8 @@
 
 Its value names the step and the side. Only sides with a share have routes, so a stale or forged
 cookie reaches no other version. A page load with another step's cookie draws again, while the
-scripts of an open page stay on their side.
+scripts of an open page stay on their side. A page that a script fetches, as in a micro-frontend,
+does not ask for HTML, so a request without the cookie also gets it if the response is a page.
 
 The cookie is set in two forms, since a frame on another site accepts only a partitioned one, which
 needs HTTPS. The browser chooses, because a load balancer may hide its scheme from the gateway.
@@ -26,9 +27,29 @@ _FORMS = {
     "framed": "{}-framed={}; Path=/; HttpOnly; SameSite=None; Secure; Partitioned",
 }
 _PAGE_LOAD = header_fits(BROWSER_HEADER, ("page;*",))
+_IS_PAGE = (
+    "response.code == 200 && 'content-type' in response.headers"
+    " && response.headers['content-type'].startsWith('text/html')"
+    # The response to a revalidation has no type.
+    " || response.code == 304"
+    " && (request.url_path.endsWith('/') || request.url_path.endsWith('.html'))"
+)
+_IF_PAGE = "ssg-browser-if-page"
+"""Names a route's metadata with the cookies that only a page gets."""
+_ROUTE_METADATA = "xds.route_metadata.filter_metadata"
+
+
+def _if_page(expression: str, condition: str = "true") -> str:
+    return f"%CEL({condition} && ({_IS_PAGE}) ? {expression} : '')%"
+
+
 COOKIES_AGAIN = [
-    {"header": {"key": "set-cookie", "value": f"%METADATA(ROUTE:{BROWSER_HEADER}:{form})%"}}
+    {"header": {"key": "set-cookie", "value": value}}
     for form in _FORMS
+    for value in (
+        f"%METADATA(ROUTE:{BROWSER_HEADER}:{form})%",
+        _if_page(f"{_ROUTE_METADATA}['{_IF_PAGE}'].{form}", f"'{_IF_PAGE}' in {_ROUTE_METADATA}"),
+    )
 ]
 """For an entry that removes or replaces `Set-Cookie` after the route has added to it."""
 _HAS_COOKIE = (
@@ -66,6 +87,12 @@ def visitors_of(route: RouteRule, side: SplitSide) -> list[TrafficSlice]:
         "response_headers_to_add": [{"header": {"key": k, "value": v}} for k, v in headers],
         "metadata": {"filter_metadata": {BROWSER_HEADER: cookies}},
     }
+    maybe_page = {
+        "response_headers_to_add": [
+            {"header": {"key": name, "value": _if_page(f"'{value}'")}} for name, value in headers
+        ],
+        "metadata": {"filter_metadata": {_IF_PAGE: cookies}},
+    }
 
     def is_on_side(step: str) -> Condition:
         cookie = rf"{name}(-framed)?={step}\.{digest(side.to)}"
@@ -75,5 +102,5 @@ def visitors_of(route: RouteRule, side: SplitSide) -> list[TrafficSlice]:
         TrafficSlice(every(_PAGE_LOAD, is_on_side(digest(route.note))), page, is_drawn=False),
         TrafficSlice(_PAGE_LOAD, page),
         TrafficSlice(is_on_side("[^;]*"), is_drawn=False),
-        TrafficSlice(),
+        TrafficSlice(fields=maybe_page),
     ]
