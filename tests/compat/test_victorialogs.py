@@ -7,7 +7,8 @@ import re
 import shutil
 import signal
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -19,9 +20,10 @@ from harness.programs import Program, is_listening
 from installers.telemetry import TOOLS, is_installed
 from support.ports import free_port
 from support.record_stores import RecordStoreContract
-from support.telemetry import CollectorProcess, Watched, now_ms, post_report, report
+from support.telemetry import CollectorProcess, Stores, Watched, now_ms, post_report, report
 from support.waiting import wait_until
 
+from ssgovern.capabilities.telemetry.queries import LogsQuery
 from ssgovern.collector.store.remote import RemoteSystem
 from ssgovern.collector.store.victorialogs import VictoriaRecords
 
@@ -63,7 +65,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[VictoriaCluste
 class TestVictoriaRecords(RecordStoreContract):
     def records(self, request: pytest.FixtureRequest) -> VictoriaRecords:
         self._cluster: VictoriaCluster = request.getfixturevalue("cluster")
-        return VictoriaRecords(RemoteSystem(self._cluster.url), now_ms)
+        directory = request.getfixturevalue("tmp_path_factory").mktemp("collector")
+        return VictoriaRecords(RemoteSystem(self._cluster.url), directory, now_ms)
 
     def settle(self) -> None:
         self._cluster.flush()
@@ -122,6 +125,46 @@ def test_collectors_share_a_cluster_and_say_what_is_missing(tmp_path: Path) -> N
         assert {(loss["why"], loss["count"]) for loss in state["losses"]} == {("storage", 1)}
         cluster.start("front")
         wait_until(lambda: send(46) or not node.collectors(1)[0]["problem"])  # type: ignore[func-returns-value]
+
+
+def test_searches_report_the_history_that_a_replaced_store_lacks(tmp_path: Path) -> None:
+    """They do after a restart and at a new collector, but not for the time after the loss."""
+    hour_ms, began_ms = 3_600_000, now_ms()
+    with ExitStack() as stack:
+        cluster = VictoriaCluster(stack, tmp_path)
+
+        def collector(name: str) -> Stores:
+            records = VictoriaRecords(RemoteSystem(cluster.url), tmp_path / name, now_ms)
+            return Stores(tmp_path / name, began_ms, records)
+
+        def send(stores: Stores, hours_ago: int) -> None:
+            stores.now_ms = at_ms = began_ms - hours_ago * hour_ms
+            stores.send("report", report("web", logs=[{"time_us": at_ms * 1000}]))
+            stores.now_ms = began_ms
+            cluster.flush()
+
+        def reasons(stores: Stores, since: str, until: str = "") -> list[str]:
+            answer = stores.ask(LogsQuery(since=since, until=until))
+            return [store.reason for store in answer.missing]
+
+        with closing(collector("old")) as old:
+            assert reasons(old, "9h") == []
+            send(old, 5)
+            assert reasons(old, "9h") == []
+        for name in ("front", "one", "two"):
+            cluster.programs[name].kill()
+            shutil.rmtree(tmp_path / name, ignore_errors=True)
+        for name in cluster.ports:
+            cluster.start(name)
+
+        old, new = (stack.enter_context(closing(collector(name))) for name in ("old", "new"))
+        assert reasons(old, "9h") == ["its earlier records have expired, or it was replaced"]
+        send(old, 2)
+        lost_until = datetime.fromtimestamp(began_ms // 1000 - 7200, UTC)
+        reason = f"its records before {lost_until:%F %T} UTC have expired, or it was replaced"
+        for stores in (old, new):
+            assert reasons(stores, "9h") == reasons(stores, "4h", "3h") == [reason]
+            assert reasons(stores, "1h") == reasons(stores, "9h", "6h") == []
 
 
 def test_the_recipe_for_two_copies_survives_the_loss_of_one(tmp_path: Path) -> None:
@@ -197,4 +240,6 @@ def test_the_recipe_for_two_copies_survives_the_loss_of_one(tmp_path: Path) -> N
 
         start(first)
         search_in(first)
-        finds(3)
+        wait_until(lambda: found()[:2] == ([3], [3]) and len(found()[2]) == 2, found, 120)
+        assert [store["id"] for store in found()[2]] == ["victorialogs"] * 2
+        assert "replaced" in node.get(f"traces/{1:032x}")["missing"][0]["reason"]

@@ -41,7 +41,7 @@ from ssgovern.collector.store.count_reads import (
     read_signs,
 )
 from ssgovern.collector.store.database import QueryScope
-from ssgovern.collector.store.levels import ReadPlan
+from ssgovern.collector.store.levels import HOUR_S, ReadPlan
 from ssgovern.collector.store.metric_reads import (
     MetricTally,
     read_dropped,
@@ -92,7 +92,7 @@ class PartialAnswer(BaseModel):
     notable: list[records.NotableTrace] = []
     thinned_until_ms: int = 0
     gap: MissingCollector | None = None
-    """Set if rows may be missing, because of overload, an outage, or a store that is partly down.
+    """Set if rows may be missing, because of overload, an outage, or a store that lacks a part.
 
     It names the collector or store, and the reason. Answers list it among the missing collectors.
     """
@@ -189,6 +189,12 @@ def _read(
             namespaces = writer.totals.namespaces() if scope.visible is None else []
             update = {"losses": read_losses(counts, scope), "namespaces": namespaces}
             partial.collectors = [state.model_copy(update=update)]
+    if query.action == "telemetry-read" and not partial.spans:
+        if isinstance(query, queries.TraceQuery):
+            # Its range has no start, and a mistyped id must not blame the store's own retention.
+            promised_ms = scope.until_ms - state.records_hours * HOUR_S * 1000
+            scope = scope._replace(since_ms=max(scope.since_ms, promised_ms))
+        partial.gap = store.lost_history(scope) or partial.gap
     return partial
 
 

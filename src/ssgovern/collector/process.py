@@ -186,7 +186,7 @@ class Collector:
                 settings.victorialogs_url, settings.victorialogs_headers_file
             )
             agent = settings.victorialogs_write_url
-            records = VictoriaRecords(self._shared, self._runtime.wall_ms, agent)
+            records = VictoriaRecords(self._shared, directory.path, self._runtime.wall_ms, agent)
         else:
             path = directory.path / "records"
             records = DuckRecords(path, memory_bytes // 2, is_thinned=settings.thinning)

@@ -238,7 +238,7 @@ def test_a_failing_remote_store_costs_only_records(tmp_path: Path, other: Record
     """Spans are counted as lost while their calls are kept, and a strange answer is an error."""
     remote = RemoteSystem(other.url)
     assert store_id(remote, "127.0.0.1") != store_id(remote, "127.0.0.2")
-    with closing(Stores(tmp_path, records=VictoriaRecords(remote, now_ms))) as stores:
+    with closing(Stores(tmp_path, records=VictoriaRecords(remote, tmp_path, now_ms))) as stores:
         other.replies += [(500, b"full"), (200, b"<html>"), (200, b"[]\n"), (200, b"{}\n")]
         assert stores.send("traces", spans_of("a", span())).dropped == {"storage": 1}
         assert "answered 500 full" in stores.writer.problem

@@ -158,6 +158,9 @@ class RecordStore(Protocol):
         If `service` is empty, return the names of the services that have spans instead.
         """
 
+    def lost_history(self, scope: QueryScope) -> MissingCollector | None:
+        """Name a remote store that no longer has records which it received in a range."""
+
     def notable_traces(self, scope: QueryScope, around_us: int, slow_ms: int) -> list[NotableTrace]:
         """Return the traces that other collectors must not thin, those nearest to a time first."""
 

@@ -138,6 +138,9 @@ class DuckRecords:
             and file.first_us < until_us
         ]
 
+    def lost_history(self, scope: QueryScope) -> None:
+        """Return nothing: `history` describes these files."""
+
     def notable_traces(self, scope: QueryScope, around_us: int, slow_ms: int) -> list[NotableTrace]:
         return notable_traces(self.files, scope, around_us, slow_ms)
 

@@ -3,6 +3,9 @@
 Each span, log line and emitter is one entry, and the field `ssg` says which of these it is.
 VictoriaLogs deletes old entries by its own retention settings.
 
+A replaced VictoriaLogs looks like a new one. So each collector keeps the time of its first write in
+a file, and repeats it in the emitters' entries for the other collectors.
+
 Invariants: text reaches LogsQL only as a quoted literal. If one of VictoriaLogs' storage nodes is
 down, a query fails instead of returning partial results, unless `accepts_gaps` is set.
 """
@@ -10,15 +13,18 @@ down, a query fails instead of returning partial results, unless `accepts_gaps` 
 from __future__ import annotations
 
 import json
+import logging
 import struct
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from json.encoder import encode_basestring
+from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.peers import WAITING
 from ssgovern.capabilities.telemetry.queries import (
     LinesQuery,
@@ -56,6 +62,8 @@ from ssgovern.collector.store.remote import RemoteSystem
 from ssgovern.errors import LimitExceededError, SsGovernError, StorageFailedError, UnavailableError
 from ssgovern.model.hosts import is_loopback
 
+log = logging.getLogger("ssgovern.telemetry")
+
 T = TypeVar("T")
 Entry = dict[str, str]
 """One entry as VictoriaLogs returns it: every value is text, and empty fields are left out."""
@@ -69,6 +77,9 @@ The same thread also writes the call counts. Without the pause, slow failures wo
 """
 _EMITTER_REPEAT_S = 600
 _EMITTERS_MAX = 100_000
+_FIRST_WRITE_FILE = "victorialogs.first-write"
+_SEARCHABLE_AFTER_S = 10
+"""The time allowed for an acknowledged entry to appear in searches."""
 _LINE_BYTES_MAX = 250_000
 """The longest line that is written. By default, VictoriaLogs skips lines over 256 KiB."""
 _READ_BYTES_MAX = 2 * limits.TELEMETRY_TRACE_SPANS_MAX * limits.TELEMETRY_RECORD_BYTES_MAX
@@ -98,8 +109,12 @@ class VictoriaRecords:
     disk_bytes = 0
     history = RecordHistory()
 
-    def __init__(self, remote: RemoteSystem, wall_ms: Callable[[], int], agent: str = "") -> None:
+    def __init__(
+        self, remote: RemoteSystem, directory: Path, wall_ms: Callable[[], int], agent: str = ""
+    ) -> None:
         """`agent` is the URL of a vlagent, which then receives the writes."""
+        self._first_write_file = directory / _FIRST_WRITE_FILE
+        self._first_write_s = _saved_time_s(self._first_write_file)
         self._remote = remote
         self._inserts = RemoteSystem(agent or remote.url)
         self._inserts.headers = remote.headers
@@ -135,7 +150,8 @@ class VictoriaRecords:
             for id_, emitter in batch.emitters.items()
             if abs(now_s - (self._written_s.get(id_) or 0)) >= _EMITTER_REPEAT_S
         }
-        lines = [_emitter_line(id_, emitter, now_s) for id_, emitter in due.items()]
+        first_s = self._first_write_s or now_s
+        lines = [_emitter_line(id_, emitter, now_s, first_s) for id_, emitter in due.items()]
         for batch in batches:
             heads = {id_: _head(id_, emitter) for id_, emitter in batch.emitters.items()}
             lines += _span_lines(batch, heads)
@@ -154,8 +170,31 @@ class VictoriaRecords:
             raise StorageFailedError(self._failure) from None
         for id_ in due:
             self._written_s.put(id_, now_s)
+        if not self._first_write_s:
+            self._first_write_s = now_s
+            try:
+                self._first_write_file.write_text(f"{now_s}\n")
+            except OSError as error:
+                log.warning("cannot write %s: %s", self._first_write_file, error.strerror)
 
     # --- reading ---------------------------------------------------------------------------
+
+    def lost_history(self, scope: QueryScope) -> MissingCollector | None:
+        # Emitters' entries have the time of their arrival, whereas a record may arrive a day late.
+        emitters = ['{ssg="emitter"}']
+        earlier = [*emitters, f"_time:<={_time(scope.since_ms)}"]
+        if self._select(scope, earlier, "fields _time | limit 1", dict):
+            return None
+        pipes = "stats min(_time) as oldest, min(first_write_s) as first_write_s"
+        [(oldest_s, others_s)] = self._select(scope, emitters, pipes, _beginning_of) or [(0, 0)]
+        first_s = min(filter(None, (self._first_write_s, others_s)), default=0)
+        lost_until_s = oldest_s or self._wall_ms() // 1000 - _SEARCHABLE_AFTER_S
+        if not 0 < first_s < min(lost_until_s, scope.until_ms / 1000):
+            return None
+        before = f" before {_EPOCH + timedelta(seconds=oldest_s):%Y-%m-%d %H:%M:%S} UTC"
+        lost = f"records{before}" if oldest_s else "earlier records"
+        reason = f"its {lost} have expired, or it was replaced"
+        return MissingCollector(id="victorialogs", reason=reason)
 
     def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
         filters = _filters("span", scope, query) + _equal(name=query.name, peer=query.peer)
@@ -263,6 +302,17 @@ class VictoriaRecords:
             ) from None
 
 
+def _saved_time_s(file: Path) -> int:
+    """Return the time in a file, or 0 if the file is absent or a power cut has left it empty."""
+    try:
+        return int(file.read_text())
+    except FileNotFoundError:
+        return 0
+    except (OSError, ValueError) as error:
+        log.warning("cannot read %s: %s", file, error)
+        return 0
+
+
 # --- entries -------------------------------------------------------------------------------
 
 
@@ -272,10 +322,10 @@ def _head(id_: int, emitter: Emitter) -> str:
     return "".join(f'"{name}":{_quoted(value)},' for name, value in named) + f'"emitter":"{id_}"'
 
 
-def _emitter_line(id_: int, emitter: Emitter, now_s: int) -> str:
+def _emitter_line(id_: int, emitter: Emitter, now_s: int, first_write_s: int) -> str:
     return (
         f'{{"ssg":"emitter",{_head(id_, emitter)},"_time":"{now_s}","_msg":"emitter",'
-        f'"otlp":"{b64encode(emitter.resource).decode()}"}}\n'
+        f'"first_write_s":{first_write_s},"otlp":"{b64encode(emitter.resource).decode()}"}}\n'
     )
 
 
@@ -359,6 +409,12 @@ def _log_of(entry: Entry) -> StoredLog:
         entry.get("attributes", "{}"),
     )  # fmt: skip
     return StoredLog(_emitter_of(entry), row)
+
+
+def _beginning_of(entry: Entry) -> tuple[int, int]:
+    """Return the times of the oldest entry and of the first write, each 0 if it is unknown."""
+    oldest, first_write_s = _texts(entry, "oldest", "first_write_s")
+    return _us(oldest) // 10**6 if oldest else 0, int(first_write_s or 0)
 
 
 def _resource_of(entry: Entry) -> tuple[int, bytes]:
