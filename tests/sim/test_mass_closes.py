@@ -159,9 +159,9 @@ def test_a_switch_resets_all_connections(rig: Rig) -> None:
     assert rig.node.registry.expirations == 0
 
 
-@pytest.mark.parametrize("direct", [4, *slow(0)])
+@pytest.mark.parametrize("direct", [10, *slow(0, 4, 50)])
 def test_a_balancer_restarts(rig: Rig, direct: int) -> None:
-    """A 10 s balancer outage removes no instance, even if a few clients connect directly."""
+    """A 10 s balancer outage removes no instance, however many clients connect directly."""
     rig.add(direct)
     behind = rig.add(40, "balancer")
     rig.settle(40 + direct)
@@ -173,19 +173,6 @@ def test_a_balancer_restarts(rig: Rig, direct: int) -> None:
     # A client that could reconnect but does not expires long before protection ends.
     rig.reaches(39 + direct, 5.0)
     assert rig.fewest(10.0) == 39 + direct
-
-
-def test_a_balancer_restarts_and_many_clients_do_not_need_it(rig: Rig) -> None:
-    """With many direct clients, those behind a failed balancer expire and later re-register."""
-    rig.add(10)
-    rig.add(40, "balancer")
-    rig.settle(50)
-    rig.balancer.kill()
-    assert rig.fewest(4.9) == 50
-    rig.reaches(10, 1.0)
-    rig.world.run(rig.world.now + 4.0)
-    rig.balancer.start()
-    rig.reaches(50, 5.0)
 
 
 @pytest.mark.parametrize("cut_off", [35, *slow(50)])

@@ -13,6 +13,12 @@ from ssgovern.core.registry.sessions import SessionTable
 from ssgovern.model import ServiceKey, shard_of
 
 
+async def _run_all(programs):
+    async with asyncio.TaskGroup() as tasks:
+        for program in programs:
+            tasks.create_task(program.run())
+
+
 class Fleet:
     """Programs on machines of their own, and a caller that notes each instance that it loses."""
 
@@ -21,15 +27,21 @@ class Fleet:
         self.programs = {}
         self.lost_s = {}
 
-    async def start(self, *nodes):
-        """Start a program at each of these nodes. Node 1 leads none of their services."""
+    async def start(self, *nodes, proxied=0):
+        """Start a program at each of these nodes. Node 1 leads none of their services.
+
+        The first `proxied` programs connect from the address of one balancer.
+        """
         services = (f"svc-{number}" for number in count())
         for number, node in enumerate(nodes):
             name, service = f"app{number}", next(filter(self._is_led_elsewhere, services))
             program = Streamer(name, node, service, serves=service, host=f"10.0.0.{number + 1}")
             program.others = [other for other in self.cluster.nodes if other != node]
             self.programs[name] = program
-            self.world.process(name, lambda _, program=program: program.run()).start()
+            if number >= proxied:
+                self.world.process(name, lambda _, program=program: program.run()).start()
+        if behind := [*self.programs.values()][:proxied]:
+            self.world.process("balancer", lambda _: _run_all(behind)).start()
         for program in self.programs.values():
             await program.ready()
             self.cluster.tasks.create_task(self._watch(program))
@@ -124,6 +136,16 @@ async def a_balancer_that_restarts_removes_nothing(fleet, _rng):
         program.reconnect_s = 7
         fleet.network.reset_connections(name, "n1")
         await asyncio.sleep(0.3)
+    await asyncio.sleep(30)
+    assert not fleet.lost_s
+
+
+@scenario(1, 3)
+async def a_balancer_that_most_programs_bypass_removes_nothing(fleet, _rng):
+    await fleet.start(1, 1, 1, 1, 1, proxied=2)
+    for program in fleet.programs.values():
+        program.reconnect_s = 7
+    fleet.network.reset_connections("balancer", "n1")
     await asyncio.sleep(30)
     assert not fleet.lost_s
 

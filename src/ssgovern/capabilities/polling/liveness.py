@@ -1,7 +1,8 @@
 """Decides when the program at the other end of a stream has died (ADR 120). Pure.
 
 Invariants: a stall of this node counts against no program; nothing is declared dead while the node
-is unfit, while the cluster is overloaded, or together with most of the node's streams.
+is unfit, while the cluster is overloaded, or together with most of the streams of the node or of
+one proxy.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections.abc import Collection
 
 from ssgovern import limits
 from ssgovern.core.registry.expiry_hold import ExpiryHold
+from ssgovern.core.registry.proxy_failures import ProxyFailures
 from ssgovern.core.registry.silence import ClientOrigin, Silence, late_after_ms
 
 TICK_MS = 250
@@ -24,7 +26,7 @@ _MASS_CLOSES_MIN, _MASS_CLOSES_ALWAYS = 2, 1_000
 class Heartbeats:
     """What is known about the life of one stream's program. Times are of one monotonic clock."""
 
-    __slots__ = ("heard_ms", "late_after_ms", "origin", "timeout_ms")
+    __slots__ = ("heard_ms", "late_after_ms", "origin", "source", "timeout_ms")
 
     def __init__(self, now_ms: float, timeout_ms: float) -> None:
         self.heard_ms = now_ms
@@ -32,6 +34,8 @@ class Heartbeats:
         self.late_after_ms = late_after_ms(timeout_ms, limits.STREAM_HEARTBEAT_MS)
         self.origin: ClientOrigin | None = None
         """Where the program runs, while it has an instance."""
+        self.source = ""
+        """The address from which the connection comes, which may be a proxy's."""
 
     def silence(self, now_ms: float) -> Silence:
         """Return how long the program has been silent."""
@@ -47,6 +51,8 @@ class Liveness:
         self._mass_share = mass_share
         self._open: dict[Heartbeats, None] = {}
         self._closed_ms: dict[Heartbeats, float] = {}
+        losses_min = _MASS_CLOSES_MIN if mass_share < 1.0 else math.inf
+        self._proxies = ProxyFailures[Heartbeats](losses_min, hold_ms=0)
         self._tick_ms = now_ms
         self._first_due_ms = math.inf
         """No open stream times out earlier, so most ticks look at none."""
@@ -71,6 +77,8 @@ class Liveness:
         if stream in self._open:
             del self._open[stream]
             self._closed_ms[stream] = now_ms
+            if stream.origin:
+                self._proxies.on_lost(stream.source, stream, now_ms)
 
     def forget(self, stream: Heartbeats) -> None:
         """Stop watching a stream that one side has closed on purpose."""
@@ -84,7 +92,9 @@ class Liveness:
             if is_fit and not self._is_held(stream, now_ms - stream.heard_ms - stream.timeout_ms):
                 del self._open[stream]
                 dead.append(stream)
-        if self._is_mass_close():
+        sources = (stream.source for stream in self._open if stream.origin)
+        has_proxy_failed = self._proxies.on_tick(sources, lambda stream: stream.origin, now_ms)
+        if has_proxy_failed or self._is_mass_close():
             self._mass_until_ms = now_ms + _MASS_WINDOW_MS
         for stream in [
             heartbeats

@@ -95,6 +95,7 @@ class _Stream(ProgramStream):
         super().__init__(now_ms, query.timeout_ms, 1000.0 * seconds_of(query.wait))
         self._context, self._request, self._programs = context, request, programs
         self._session, self._socket = session, session.socket
+        self.source = str((self.transport.get_extra_info("peername") or ("",))[0])
         self._checked_ms = now_ms
         self._poll: Poll | None = None
         """All polls of the stream use this one."""

@@ -19,6 +19,8 @@ The other clients must be connected *throughout*, because only their connections
 is reachable. The disconnected clients get a full TTL from the moment at which enough others are
 connected. A client that is connected but silent times out within that TTL, and then no longer
 counts as connected.
+
+`ProxyFailures` covers a load balancer that more clients bypass.
 """
 
 from __future__ import annotations
@@ -29,13 +31,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ssgovern import limits
+from ssgovern.core.registry.proxy_failures import CONNECTED_SHARE, ProxyFailures
 from ssgovern.core.registry.sessions import ServerSession, SessionCounts
 from ssgovern.core.registry.silence import MassSilence
 
 _PROGRAMS_MIN = 5
 """In a cluster with fewer programs, a mass silence is as likely to be a few crashes."""
-_CONNECTED_SHARE = 1 / 8
-"""Share of instance-owning clients that must be connected for the node to count as reachable."""
 _RECONNECTS_IN_GRACE_MAX = 1_000
 """If more clients than this are disconnected, it always counts as a mass disconnect.
 
@@ -67,6 +68,8 @@ class Protection:
         self._policy = policy
         programs_min = min(_PROGRAMS_MIN, policy.sessions_min)
         self.silence = MassSilence(policy.share, programs_min, policy.hold_ms)
+        losses_min = policy.sessions_min if policy.share < 1.0 else math.inf
+        self.proxies = ProxyFailures[ServerSession](losses_min, policy.hold_ms)
         self._ended_ms: deque[float] = deque()
         """When the sessions expired that still count towards a mass disconnect."""
         self._reachable_since_ms: float | None = None
@@ -95,7 +98,7 @@ class Protection:
     def on_tick(self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float) -> None:
         """Record whether enough clients are connected. Call on every tick."""
         silent = sum(1 for session in due if session.connection is not None and session.shards)
-        if counts.connected - silent < _CONNECTED_SHARE * counts.owners:
+        if counts.connected - silent < CONNECTED_SHARE * counts.owners:
             self._reachable_since_ms = None
         elif self._reachable_since_ms is None:
             self._reachable_since_ms = now_ms
@@ -131,7 +134,9 @@ class Protection:
         closed_ms = session.closed_at_ms
         closed_with_many = closed_ms is not None and closed_ms <= self._many_closed_ms
         return bool(session.shards) and (
-            session.is_cut_off or (closed_with_many and not self._is_surely_gone(session, now_ms))
+            session.is_cut_off
+            or (closed_with_many and not self._is_surely_gone(session, now_ms))
+            or (closed_ms is not None and self.proxies.covers(session.source))
         )
 
     def _is_surely_gone(self, session: ServerSession, now_ms: float) -> bool:

@@ -31,6 +31,7 @@ from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.core.registry.expiry_hold import ExpiryHold
+from ssgovern.core.registry.proxy_failures import ProxyFailures
 from ssgovern.core.registry.silence import ClientOrigin, MassSilence, Silence, late_after_ms
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
@@ -82,6 +83,7 @@ class ServerSession:
         "origin",
         "quiet_ms",
         "shards",
+        "source",
         "stream_serial",
         "ttl_ms",
         "via_node",
@@ -99,6 +101,8 @@ class ServerSession:
         self.is_lease = False
         self.connection: Connection | None = None
         """The current connection, if any."""
+        self.source = ""
+        """The address from which the latest connection came, which may be a proxy's."""
         self.attached_at_ms = now_ms
         """When the session was opened or last attached to a connection."""
         self.last_heard_ms = now_ms
@@ -225,6 +229,7 @@ class ExpiryGuard(Protocol):
     """Decides which timed-out sessions may expire. Implemented by `protection.Protection`."""
 
     silence: MassSilence
+    proxies: ProxyFailures[ServerSession]
 
     def on_closed(self, counts: SessionCounts, now_ms: float) -> None:
         """Handle a lost connection; `counts` already includes it."""
@@ -492,6 +497,8 @@ class SessionTable:
         # A client closes its connection in an outage too, and the node sees that only afterwards.
         session.closed_by_peer = by_peer and not self._is_cut_off(session)
         self._protection.on_closed(self.counts, closed_at_ms)
+        if session.shards and session.source:
+            self._protection.proxies.on_lost(session.source, session, closed_at_ms)
         self._reschedule(session)
 
     def _set_connection(
@@ -529,6 +536,12 @@ class SessionTable:
         running_ms = now_ms - self._stalled_ms
         self._latest_ms = running_ms + 2 * timing.tick_ms
         self.hold.silence.on_tick(running_ms)
+        sources = (
+            session.source
+            for session in self._sessions.values()
+            if session.shards and session.connection is not None
+        )
+        self._protection.proxies.on_tick(sources, self._origin_of, running_ms)
 
         if self._ticks_to_skip:
             self._ticks_to_skip -= 1

@@ -39,12 +39,13 @@ class Clients:
         self.silent: dict[ServerSession, None] = {}
         self.ended: dict[ServerSession, float] = {}
 
-    def add(self, count: int, shards: int = 1) -> list[ServerSession]:
+    def add(self, count: int, shards: int = 1, source: str = "") -> list[ServerSession]:
         """Connect clients that own something in these shards."""
         added = []
         for _ in range(count):
             name = str(len(self.table) + len(self.ended))
             added.append(self.table.open(session_of(name), self.now, shards))
+            added[-1].source = source
         self.connect(added)
         return added
 
@@ -182,6 +183,37 @@ def test_connections_closed_by_the_node_are_no_evidence() -> None:
     clients.close(everybody[20:80], by_peer=False)
     assert clients.run(GRACE + HOLD - 2 * TICK) == 0
     assert clients.run(4 * TICK) == 60
+
+
+def test_a_balancer_is_recognized_however_many_clients_bypass_it() -> None:
+    """Its clients are held until it is back, and then have a TTL; other clients are not held."""
+    clients = Clients()
+    direct, proxied = clients.add(300), clients.add(40, source="10.0.0.9")
+    clients.close([*proxied, direct[0]])
+    assert clients.run(20_000) == 1
+    clients.connect(proxied[:30])
+    assert clients.run(TTL - 2 * TICK) == 0
+    assert clients.run(4 * TICK) == 10
+
+
+def test_a_balancer_that_stays_down_holds_its_clients_for_a_limited_time() -> None:
+    """They may really have exited."""
+    clients = Clients()
+    clients.add(300)
+    clients.close(clients.add(40, source="10.0.0.9"))
+    assert clients.run(GRACE + HOLD - 2 * TICK) == 0
+    assert clients.run(4 * TICK) == 40
+
+
+@pytest.mark.parametrize(("closed", "staying", "share"), [(40, 6, 0.5), (31, 0, 0.5), (40, 0, 1.0)])
+def test_exits_behind_a_balancer_end_after_the_grace(
+    closed: int, staying: int, share: float
+) -> None:
+    """That holds if an eighth of its clients stay, if it has few, and without protection."""
+    clients = Clients(share)
+    clients.add(300)
+    clients.close(clients.add(closed + staying, source="10.0.0.9")[:closed])
+    assert clients.run(GRACE + 2 * TICK) == closed
 
 
 def test_without_protection_all_end_after_the_grace() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -579,6 +579,41 @@ def test_a_cut_of_most_connections_removes_no_instance_at_first(
             if is_cut:
                 await asyncio.sleep(3 * owned_instances.GRACE_S)
             await until_ports(served.http["nacos"], "s", kept + cut if is_cut else kept)
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_balancer_that_most_clients_bypass_removes_no_instance_at_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its connections come from one address, and their instances are on several machines."""
+    monkeypatch.setattr(owned_instances, "_CUT_CONNECTIONS_MIN", 3)
+    monkeypatch.setattr(owned_instances, "GRACE_S", 2.0)
+
+    async def body(served: Served) -> None:
+        async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            with closing(writer), suppress(ConnectionError):
+                while chunk := await reader.read(1 << 16):
+                    writer.write(chunk)
+
+        async def forward(requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+            replies, node = await asyncio.open_connection(
+                "127.0.0.1", served.ports["nacos"] + 1000, local_addr=("127.0.0.9", 0)
+            )
+            await asyncio.gather(copy(requests, node), copy(replies, client))
+
+        async def register(stack: AsyncExitStack, http_port: int, ports: list[int]) -> None:
+            for port in ports:
+                client = await stack.enter_async_context(connected(http_port))
+                await client.register("s", port, ip=f"10.0.0.{port}")
+
+        balancer = await asyncio.start_server(forward, "127.0.0.1", 0)
+        async with balancer, AsyncExitStack() as direct:
+            await register(direct, served.ports["nacos"], [1, 2, 3, 4])
+            async with AsyncExitStack() as proxied:
+                await register(proxied, balancer.sockets[0].getsockname()[1] - 1000, [5, 6, 7])
+            await asyncio.sleep(2 * owned_instances.GRACE_S)
+            assert len(await hosts(served.http["nacos"], "s")) == 7
 
     with_nacos(tmp_path, body)
 

@@ -16,6 +16,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from ssgovern.core.registry.proxy_failures import ProxyFailures
 from ssgovern.core.registry.silence import ClientOrigin, Silence, origin_of
 from ssgovern.errors import (
     DeadlineExceededError,
@@ -77,6 +78,7 @@ class NacosOwnedInstances:
         parts.context.clients.lost = self._leases.lost
         self._holders: dict[NacosSession, _Holder] = {}
         self._lost_at_s: deque[float] = deque()
+        self._proxies = ProxyFailures[_Holder](_CUT_CONNECTIONS_MIN, hold_ms=0)
 
     async def replace(
         self, session: NacosSession, caller: Caller, key: ServiceKey, wanted: Sequence[Fields]
@@ -118,6 +120,7 @@ class NacosOwnedInstances:
         if not session.keeps_lease:
             self._leases.on_closed(holder, PYTHON_GRACE_S if session.is_python else GRACE_S)
             self._maybe_note_cut()
+            self._proxies.on_lost(session.source, holder, asyncio.get_running_loop().time() * 1000)
         # A stopping node renews until its end, for a client that knows no other address.
         elif not self.is_stopping:
             self._leases.on_closed(holder, holder.lifetime.remove_after_ms / 1000.0)
@@ -143,7 +146,18 @@ class NacosOwnedInstances:
 
     async def remove_lost(self) -> None:
         """Remove the instances of connections whose grace period is over, until cancelled."""
-        await self._leases.remove_lost(GRACE_S / 10)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._watch_proxies())
+            await self._leases.remove_lost(GRACE_S / 10)
+
+    async def _watch_proxies(self) -> None:
+        """Recognize the cut of a balancer that most clients bypass."""
+        while True:
+            await asyncio.sleep(GRACE_S / 10)
+            sources = (session.source for session in self._holders)
+            now_ms = asyncio.get_running_loop().time() * 1000
+            if self._proxies.on_tick(sources, lambda holder: holder.origin, now_ms):
+                self._leases.postpone_removals(CUT_GRACE_S)
 
 
 class _Holder:

@@ -452,6 +452,7 @@ class GrpcConnection(TcpConnection):
         version = body.text("clientVersion")
         self._stated = version, application_of(app), payload.client_ip
         self.session = NacosSession(self._id, version, client, self._notify, self._evict)
+        self.session.source = self.address
         origin = self.address, payload.client_ip, app, labels.get("module", "")
         self._grpc.moves.on_set_up(self.session, origin)
         self._received_s = self._grpc.loop.time()

@@ -64,6 +64,8 @@ class NacosSession:
         self.asks_once = is_go or is_old
         """Whether it may subscribe and register only once on a connection, even if that fails."""
         self.client = client
+        self.source = ""
+        """The address from which the connection comes, which may be a proxy's."""
         self.next_naming_s = 0.0
         """When to look again for the application of a client that has no name."""
         self.attention = ListenerActivity()

@@ -684,7 +684,7 @@ class NativeConnection(FrameConnection):
             self.host.now_ms(),
             self.host.session_end_refused(),
         )
-        self.session = session
+        self.session, session.source = session, self.address
         self.accept_bodies(limits.FRAME_BODY_BYTES_MAX)
         self.host.welcomed(self)
         if before is not None and before is not self:
