@@ -23,10 +23,10 @@ from ssgovern.model.instance import for_http
 from ssgovern.sdk.calls import plans
 from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.circuit_breakers import BreakerGroup, Circuit, SlidingCount
-from ssgovern.sdk.calls.context import CURRENT
+from ssgovern.sdk.calls.context import CURRENT, CallOutcome
 from ssgovern.sdk.calls.limiters.limited_request import LOG_EVERY_S, GovernedFacts
 from ssgovern.sdk.calls.limiters.limiting import RateLimiter
-from ssgovern.sdk.calls.names import NameForm
+from ssgovern.sdk.calls.names import NameForm, parse_name
 from ssgovern.sdk.calls.outside import for_outside, has_own
 from ssgovern.sdk.calls.plans import CallPlan, Destination
 from ssgovern.sdk.calls.records.counts import ABANDONED, CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
@@ -143,7 +143,11 @@ class CallTarget:
         return GovernedCall(self, facts, route, timeout_s, idempotent, replayable)
 
     def count_external(self, method: str, status: int | None, duration_s: float) -> None:
-        """Count a call to an external host. Status 0 means no answer, and None a cancellation."""
+        """Count a call to an external host. Status 0 means no answer, and None a cancellation.
+
+        A bare name may be a service that has been down since this process started, so the
+        transaction around the call learns its outcome.
+        """
         runtime, context = self.runtime, CURRENT.get()
         caller = (context.identity or runtime.identity).name
         key = (
@@ -158,6 +162,10 @@ class CallTarget:
         )
         with runtime.lock:
             runtime.counts.add(key, duration_s)
+        report = context.on_call_outcome
+        if report is not None and self.form == "label" and parse_name(self.name).service:
+            error = "no response" if status == 0 else ""
+            report(CallOutcome(self.name, method, "", status or 0, error, is_marked=False))
 
     # --- for the follower ------------------------------------------------------------------
 

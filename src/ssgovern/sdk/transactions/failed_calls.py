@@ -29,7 +29,8 @@ class FailedCalls:
 
     def on_outcome(self, call: CallOutcome) -> None:
         """Record the result of a call. A client that follows a redirect makes another call."""
-        name = f"the call {call.method} {call.route} of {call.service}"
+        request = f"{call.method} {call.route}".rstrip()
+        name = f"the call {request} of {call.service}"
         self._redirected.pop((call.service, call.method), None)
         if cause := _cause_of_failure(call):
             self._failure = self._failure or f"{name} failed ({cause})"

@@ -10,6 +10,8 @@ from support.call_cores import Ruled
 from support.shops import Shop, in_a_shop
 
 from ssgovern import InvalidArgumentError, Refused
+from ssgovern.sdk.calls.names import parse_name
+from ssgovern.sdk.calls.target import CallTarget
 
 
 @pytest.mark.parametrize("outcome", ["timeout", "reset", 504])
@@ -66,6 +68,36 @@ def test_a_failed_call_undoes_the_transaction(
                 for outcome in outcomes:
                     ruled.call({"*": outcome}, method=method)
                     ruled.now_s += 1
+        assert shop.effects == ["do stock", f"{ending} stock"]
+
+    run()
+
+
+@pytest.mark.parametrize(
+    ("host", "status", "ending"),
+    [
+        ("payments", 0, "undo"),
+        ("payments", None, "undo"),
+        ("payments", 503, "undo"),
+        ("payments", 200, "confirm"),
+        ("localhost", 0, "confirm"),
+        ("llm:8000", 0, "confirm"),
+        ("api.pay.example", 0, "confirm"),
+    ],
+)
+def test_a_service_that_was_never_listed_is_no_outside_host(
+    host: str, status: int | None, ending: str
+) -> None:
+    """The service has been down since the caller started, so its name goes to DNS."""
+
+    @in_a_shop
+    async def run(shop: Shop) -> None:
+        target = CallTarget(host, Ruled().runtime, parse_name(host).form)
+        assert target.is_passthrough
+        with suppress(Refused):
+            async with shop.registry.transaction():
+                await shop.stock.join(1)
+                target.count_external("POST", status, 0.1)
         assert shop.effects == ["do stock", f"{ending} stock"]
 
     run()
