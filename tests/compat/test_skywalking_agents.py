@@ -102,6 +102,8 @@ def shop(tmp_path_factory: pytest.TempPathFactory, web_port: int) -> Iterator[Sh
             "pay",
             f"javac -J-XX:TieredStopAtLevel=1 -proc:none -cp agent.jar -d . '{PROGRAMS}/Pay.java'"
             " && java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx128m -javaagent:agent.jar"
+            # The agent's Byte Buddy knows no Java after 21.
+            " -Dorg.apache.skywalking.apm.dependencies.net.bytebuddy.experimental=true"
             f" -Dpassword=hidden Pay {ports['pay']}",
             SW_INSTANCE_PROPERTIES_JSON='{"service.version": "p1", "jvm.cpu.count": "2"}',
         )

@@ -146,7 +146,7 @@ def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path, rele
 
     def switch(*, on: bool) -> None:
         rule = _SWITCH.replace("name: s", f"name: s, on: {str(on).lower()}")
-        command = ("rules", "apply", "-")
+        command = ("rules", "apply", "-", "--accept", "switch-off")
         wait_until(lambda: not run_forked(*command, typed=rule, env=env).returncode, str, START_S)
         expected = (200, "closed") if on else _BASE
         wait_until(lambda: get(caller.port, "/template/stock") == expected, caller.said, START_S)
