@@ -104,8 +104,11 @@ def _remarks_on_sharing(
 
 def _description(context: click.Context) -> str:
     command, name = context.command, _name(context)
-    usage = " ".join(command.collect_usage_pieces(context))
+    pieces = command.collect_usage_pieces(context)
+    # Without arguments, the line of usage would only repeat the heading.
+    has_arguments = any(isinstance(parameter, click.Argument) for parameter in command.params)
+    usage = f"```text\n{context.command_path} {' '.join(pieces)}\n```\n\n" if has_arguments else ""
     return (
-        f"{'#' * len(name.split())} {name}\n\n```text\n{context.command_path} {usage}\n```\n\n"
+        f"{'#' * len(name.split())} {name}\n\n{usage}"
         f"{_prose(command.help or '')}{_prose(command.epilog or '')}"
     )

@@ -7,6 +7,14 @@ import json
 from manual.tables import RepeatedRows, Row, plain
 from ssgovern.server.node.config.keys import ConfigKey, config_keys
 
+_OBVIOUS_VALUES = {
+    "whole numbers from 0 to 65535",
+    "the path of a file",
+    "the path of a directory",
+    "text",
+    "a name",
+}
+"""The meaning of a setting already says that it is a port, a file or the like."""
 _DEFAULTS_OF_THE_MACHINE = {"node.name": "The host name"}
 _SECTION = "`SECTION."
 """Stands for a key's section, so that the keys which all ports have are equal rows."""
@@ -28,6 +36,7 @@ def pages() -> dict[str, str]:
 def _row(key: ConfigKey) -> Row:
     section, _, name = key.name.rpartition(".")
     meaning = f"{key.description[0].upper()}{key.description[1:]}."
-    allowed = f" Allowed: {key.allowed}." if key.kind is not bool else ""
+    is_obvious = key.kind is bool or key.allowed in _OBVIOUS_VALUES
+    allowed = "" if is_obvious else f" Allowed: {key.allowed}."
     default = _DEFAULTS_OF_THE_MACHINE.get(key.name, f"`{json.dumps(key.default, default=str)}`")
     return f"{_SECTION if section else '`'}{name}`", plain(meaning + allowed), default

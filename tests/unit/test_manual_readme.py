@@ -1,4 +1,4 @@
-"""The README stays short, and shows only lines that the tested pages have too."""
+"""The README and the manual stay short, and the README shows only lines of tested pages."""
 
 from __future__ import annotations
 
@@ -9,11 +9,18 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 WORDS_MAX = 800
+MANUAL_WORDS_MAX = 155_000
 
 
 def test_the_readme_is_short() -> None:
     """Words are counted as by `wc -w`, so code and the generated table count too."""
     assert len((ROOT / "README.md").read_text("utf-8").split()) <= WORDS_MAX
+
+
+def test_the_manual_is_short() -> None:
+    """To make room, drop a topic or a repetition, and do not compress sentences."""
+    pages = (ROOT / "docs/en").rglob("*.md")
+    assert sum(len(page.read_text("utf-8").split()) for page in pages) <= MANUAL_WORDS_MAX
 
 
 @pytest.mark.parametrize("name", ["README.md", "README.zh-CN.md"])
