@@ -27,6 +27,10 @@ LINK_REPORTS_GROUP = "ssg-sites"
 """In each namespace, holds the reports of the links to other sites, as instances."""
 GATEWAYS_GROUP = "ssg-gateways"
 """In each namespace, holds a persistent instance for each gateway that checks API keys."""
+RECORD_GROUPS = frozenset(
+    {GATEWAYS_GROUP, "ssg-elections", "consul-nodes", "consul-sessions", "zookeeper-sessions"}
+)
+"""The groups whose instances are a feature's own records, and stand for no running process."""
 
 
 class ServiceKey(NamedTuple):

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from ssgovern.capabilities.rules.java.dubbo import PROVIDERS
 from ssgovern.model.instance import Instance, count_processes
+from ssgovern.model.names import RECORD_GROUPS
 from ssgovern.model.restores import is_unclaimed
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import ServiceSummary
@@ -27,7 +28,7 @@ class InstanceCounts:
         """Return the count of each wanted name, over all groups. No names mean all of them."""
         by_name: defaultdict[str, frozenset[ServiceSummary]] = defaultdict(frozenset)
         for service in await registry.services():
-            if service.service in wanted or not wanted:
+            if (service.service in wanted or not wanted) and service.group not in RECORD_GROUPS:
                 by_name[service.service] |= {service}
         known = self._known = {
             key: self._known[key] for key in by_name.values() if key in self._known
