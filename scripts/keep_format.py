@@ -156,7 +156,7 @@ def fill_over_http(token: str | None) -> None:
     drained = info | {"instanceId": "drained", "app": "DRAINED", "vipAddress": "drained"}
     send("POST", EUREKA_PORT, "/eureka/apps/DRAINED", {"instance": drained}, token)
     path = "/api/v1/namespaces/default/services/default/drained/instances/drained/drain"
-    send("POST", PORTS[0] + 1, path, {"deregister": True}, token)
+    send("POST", PORTS[0] + 1, path, {"deregister": True, "grace_ms": 0}, token)
 
 
 def keep(target: Path, nodes: int) -> None:
