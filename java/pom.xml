@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.ssgovern</groupId>
   <artifactId>ss-govern-spring-boot-starter</artifactId>
-  <version>0.10.0-SNAPSHOT</version>
+  <version>0.10.0</version>
   <name>ss-govern Spring Boot starter</name>
   <description>Discovery, configuration, traffic rules and telemetry for Spring Cloud</description>
   <licenses>

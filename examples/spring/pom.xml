@@ -29,7 +29,7 @@
     <dependency>
       <groupId>io.ssgovern</groupId>
       <artifactId>ss-govern-spring-boot-starter</artifactId>
-      <version>0.10.0-SNAPSHOT</version>
+      <version>0.10.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

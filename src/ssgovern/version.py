@@ -1,6 +1,6 @@
 """The version of this distribution."""
 
-__version__ = "0.10.0.dev0"
+__version__ = "0.10.0"
 
 PREVIOUS_RELEASE = "0.9.0"
 """The oldest release whose nodes can run beside these, and whose programs keep working."""

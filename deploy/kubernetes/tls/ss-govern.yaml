@@ -98,7 +98,7 @@ spec:
             - --advertise=$(POD_NAME).ss-govern-collector.$(POD_NAMESPACE).svc
             - --dir=/var/lib/ss-govern/telemetry
             - --token-file=/etc/ss-govern/token
-          image: "ss-govern:0.10.0.dev0"
+          image: "ss-govern:0.10.0"
           resources:
             requests:
               cpu: 500m
@@ -160,7 +160,7 @@ metadata:
   name: ss-govern
   labels: {app.kubernetes.io/name: ss-govern}
   # Shows the next `helm upgrade` whether it would restart the pods.
-  annotations: {checksum/pod: "fc1ac8a2aff41ac2844d56b62b693bf8829e905f6558545868214dca38763a22"}
+  annotations: {checksum/pod: "b1e8515295504efe907162c08e4fc41b71bb9262c77aa815e26f8e0d118cd35a"}
 spec:
   serviceName: ss-govern-nodes
   # No `replicas`: `kubectl apply` would reset the count, and delete pods that are still members.
@@ -210,7 +210,7 @@ spec:
       containers:
         - name: node
           args: [kubernetes, server, $(POD_HOST), --zone=$(POD_ZONE)]
-          image: "ss-govern:0.10.0.dev0"
+          image: "ss-govern:0.10.0"
           resources:
             requests:
               cpu: "1"

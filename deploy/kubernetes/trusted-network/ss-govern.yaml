@@ -98,7 +98,7 @@ spec:
             - --advertise=$(POD_NAME).ss-govern-collector.$(POD_NAMESPACE).svc
             - --dir=/var/lib/ss-govern/telemetry
             - --token-file=/etc/ss-govern/token
-          image: "ss-govern:0.10.0.dev0"
+          image: "ss-govern:0.10.0"
           resources:
             requests:
               cpu: 500m
@@ -153,7 +153,7 @@ metadata:
   name: ss-govern
   labels: {app.kubernetes.io/name: ss-govern}
   # Shows the next `helm upgrade` whether it would restart the pods.
-  annotations: {checksum/pod: "ff6c9b8470d9f0e0a4244daaaec1cdfd7a6d329d96a10f3512145c33994ed6d4"}
+  annotations: {checksum/pod: "4eb0a648b3396eb05b721adda6e495bf28c5588a6de5fe380f4816b5536a03f0"}
 spec:
   serviceName: ss-govern-nodes
   # No `replicas`: `kubectl apply` would reset the count, and delete pods that are still members.
@@ -203,7 +203,7 @@ spec:
       containers:
         - name: node
           args: [kubernetes, server, $(POD_HOST), --zone=$(POD_ZONE)]
-          image: "ss-govern:0.10.0.dev0"
+          image: "ss-govern:0.10.0"
           resources:
             requests:
               cpu: "1"
