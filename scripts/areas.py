@@ -58,6 +58,7 @@ _UNTESTED = re.compile(
 """The files that no test of `make compat` reads."""
 _ONE_READER = {
     "benchmarks/company/starter_": "tests/compat/test_spring_models.py",
+    "tests/compat/company/": "tests/compat/test_company_faults.py",
     "java/src/test/": "tests/compat/test_spring_systems.py",
 }
 """The files that only one file of tests runs."""

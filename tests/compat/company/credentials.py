@@ -50,7 +50,8 @@ class Credentials(Part):
         self._revoked = ["never-issued"]
         self._key = site.run("consumers add partner-1").strip()
         self._lasting_key = site.run("consumers add regular").strip()
-        site.apply(_ENTRIES)
+        # The other parts call every path of `orders` through an open entry.
+        site.run("rules apply - --accept open-entry", _ENTRIES)
         site.keep_checking(self._check_all)
 
     def _check_all(self) -> None:
