@@ -56,12 +56,14 @@ _UNTESTED = re.compile(
     r"|(ARCHITECTURE|CHANGELOG|CONTRIBUTING|GLOSSARY|SECURITY)\.md"
 )
 """The files that no test of `make compat` reads."""
-_ONE_READER = {
-    "benchmarks/company/starter_": "tests/compat/test_spring_models.py",
-    "tests/compat/company/": "tests/compat/test_company_faults.py",
-    "java/src/test/": "tests/compat/test_spring_systems.py",
+_READERS = {
+    "benchmarks/company/starter_": "spring_models",
+    "tests/compat/company/": "company_faults",
+    "tests/compat/faults/": "company_faults dns_and_spring_config_cut_off homes leaving_nacos"
+    " migrate_nacos_cluster stock_applications stock_pages",
+    "java/src/test/": "spring_systems",
 }
-"""The files that only one file of tests runs."""
+"""The files that only a few files of tests run."""
 _CONFINED = {
     "src/ssgovern/protocols/consul/": "consul bridges",
     "src/ssgovern/protocols/dns/": "dns consul",
@@ -89,9 +91,9 @@ def can_touch(changed: str, test_file: str) -> bool:
     """Whether a change to a file may alter the result of a test of `make compat`."""
     if _UNTESTED.match(changed):
         return changed == test_file
-    for start, reader in _ONE_READER.items():
+    for start, readers in _READERS.items():
         if changed.startswith(start):
-            return test_file == reader
+            return test_file in (f"tests/compat/test_{name}.py" for name in readers.split())
     if other := re.match(r"tests/.*/(test_\w+)\.py", changed):
         source = path.read_text("utf-8") if (path := ROOT / test_file).exists() else ""
         return changed == test_file or f"from {other[1]} import" in source

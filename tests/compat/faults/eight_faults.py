@@ -81,10 +81,16 @@ def full_disk(site: Site, repairs: ExitStack) -> None:
 
 
 def large_packets(site: Site, repairs: ExitStack) -> None:
+    def notices() -> int:
+        # A post-quantum key share makes a TLS handshake too large as well, which cuts the node off.
+        said = site.cluster.nodes[1].said()
+        return said.count("check its firewall") + said.count("the TLS handshake took too long")
+
+    earlier = notices()
     peers = f"{site.hosts.address(2)}-{site.hosts.address(3)} meta length > 1400"
     site.hosts.drop(1, inbound=f"ip saddr {peers}", outbound=f"ip daddr {peers}")
     repairs.callback(site.hosts.heal)
-    _write_until(site, lambda: "check its firewall" in site.cluster.nodes[1].said())
+    _write_until(site, lambda: notices() > earlier)
 
 
 def lost_majority(site: Site, repairs: ExitStack) -> None:
