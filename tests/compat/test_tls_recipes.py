@@ -32,6 +32,8 @@ pytestmark = [
 
 NAMED, UNNAMED = "127.0.0.1", "127.0.0.2"
 """The node listens on both addresses, but its certificate names only the first."""
+_HOST_NAMES = {NAMED: "localhost", UNNAMED: "127.2"}
+"""The resolver reads the short form as an address, while libraries take it for a name."""
 _REFUSALS = {
     "wrong-ca": "PKIX path|unknown authority|unable to (get local issuer|verify the first)"
     "|certificate verify failed|CERTIFICATE_VERIFY_FAILED|not trusted|trusted CA",
@@ -119,7 +121,9 @@ def test_a_recipe_trusts_only_its_node(
         "ORDERS_TOKEN": node.token,
         "NAME": name,
     }
-    script = re.sub(r"\bnode\d\b", UNNAMED if case == "wrong-host" else NAMED, recipe.script)
+    host = UNNAMED if case == "wrong-host" else NAMED
+    host = _HOST_NAMES[host] if recipe.needs_host_name else host
+    script = re.sub(r"\bnode\d\b", host, recipe.script)
     program = Program(script, tmp_path, variables, tmp_path / "output.log")
 
     def said() -> str:

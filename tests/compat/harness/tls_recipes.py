@@ -38,6 +38,8 @@ class Recipe(NamedTuple):
     """What a reader prints once the node has answered, or what the collector's list shows."""
     warning: str = ""
     """If the library cannot refuse a certificate, the manual's sentence that says so."""
+    needs_host_name: bool = False
+    """Whether the library cannot use TLS with an IP address."""
 
 
 def quoted(page: str, words: str) -> str:
@@ -220,7 +222,7 @@ def _senders() -> Iterator[Recipe]:
             http.createServer((_, response) => response.end()).listen(0, "127.0.0.1", function () {{
                 setInterval(() => http.get({{host: "127.0.0.1", port: this.address().port}}), 500);
             }});'"""
-    yield Recipe("skywalking-node", start + script, "services", "$NAME")
+    yield Recipe("skywalking-node", start + script, "services", "$NAME", needs_host_name=True)
 
 
 RECIPES = [*_ours(), *_nacos(), *_spring(), *_consul_and_zookeeper(), *_senders()]
