@@ -62,6 +62,7 @@ _READERS = {
     "tests/compat/faults/": "company_faults dns_and_spring_config_cut_off homes leaving_nacos"
     " migrate_nacos_cluster stock_applications stock_pages",
     "tests/compat/leaving/": "leaving_nacos migrate_nacos_cluster",
+    "tests/compat/spring/src/main/java/probe/Reported.java": "spring_reporting",
     "java/src/test/": "spring_systems",
 }
 """The files that only a few files of tests run."""

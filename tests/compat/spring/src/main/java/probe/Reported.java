@@ -6,12 +6,14 @@ import java.net.URI;
 import java.time.Duration;
 import java.util.concurrent.Callable;
 import org.apache.commons.logging.LogFactory;
-import org.slf4j.LoggerFactory;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.logging.LoggingInitializationContext;
+import org.springframework.boot.logging.LoggingSystem;
 import org.springframework.cloud.openfeign.FeignClient;
 import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.ConfigurableEnvironment;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.RestController;
@@ -56,11 +58,13 @@ class Reported {
     return () -> client.getForObject("http://flaky/" + script, String.class);
   }
 
-  /** Removes every appender, as a refresh with Spring's bootstrap context does. */
+  /** Replaces every appender, as a refresh with Spring's bootstrap context does. */
   @GetMapping("/reload-log")
-  void reloadLog() throws ReflectiveOperationException {
-    Object logging = LoggerFactory.getILoggerFactory();
-    logging.getClass().getMethod("reset").invoke(logging);
+  void reloadLog() {
+    LoggingSystem logging = beans.getBean(LoggingSystem.class);
+    ConfigurableEnvironment environment = beans.getBean(ConfigurableEnvironment.class);
+    logging.cleanUp();
+    logging.initialize(new LoggingInitializationContext(environment), null, null);
   }
 
   @GetMapping("/fixed/{client}/{port}")
