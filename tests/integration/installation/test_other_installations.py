@@ -29,6 +29,7 @@ def test_a_way_to_install(word: str, tmp_path: Path) -> None:
         cd .. && rm -rf clone
         ss-govern server --check --port 0
     """
-    folders = tmp_path / "venv/bin", tmp_path / ".local/bin", os.defpath
+    # uv ignores a virtual environment's Python, and would download one.
+    folders = tmp_path / "venv/bin", tmp_path / ".local/bin", f"{sys.base_prefix}/bin", os.defpath
     variables = {**os.environ, "HOME": str(tmp_path), "PATH": os.pathsep.join(map(str, folders))}
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, env=variables, check=True)
