@@ -134,9 +134,11 @@ def test_a_running_rollout_survives_the_upgrade(site: Upgrade, tmp_path: Path) -
             await site.ask(NEW, commands, service="orders", command="promote")
             await site.until(NEW, rollout, lambda status: status["state"] == "held")
             # The counts grow every ten seconds, so two answers can be of different records.
+            # The old version also shows the internal fields that the changelog lists as removed.
             async with asyncio.timeout(60):
-                while not (shown := await site.ask(OLD, rollout)) or shown != await site.ask(
-                    NEW, rollout
+                while not (
+                    (shown := await site.ask(NEW, rollout))
+                    and shown.items() <= (await site.ask(OLD, rollout)).items()
                 ):
                     await asyncio.sleep(0.3)
 

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.long
 
 # Stands in for the mount: a call that names it waits, and leaves a mark, while `hangs` exists.
 MOUNT = """
-import os, sys, time
+import logging, os, sys, time
 here, stat = os.path.dirname(__file__), os.stat
 def hang(path):
     name = str(path).partition("/mounted/")[2].partition("/")[0]
@@ -25,6 +25,8 @@ def hang(path):
         open(f"{here}/{name}.hung", "w").close()
         time.sleep(0.1)
 os.stat = lambda path, **options: hang(path) or stat(path, **options)
+emit = logging.FileHandler.emit
+logging.FileHandler.emit = lambda self, record: hang(self.baseFilename) or emit(self, record)
 sys.addaudithook(lambda event, given: event in ("open", "os.mkdir") and hang(given[0]))
 """
 
