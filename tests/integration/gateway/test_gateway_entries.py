@@ -477,3 +477,10 @@ def test_the_server_header_can_be_edited(gateway: Gateway) -> None:
         gateway.call(url_path).headers.get_all("server") for url_path in ("/none", "/own", "/")
     ]
     assert found == [None, ["shop"], ["envoy"]]
+
+
+def test_an_ejection_does_not_wait_for_other_changes(gateway: Gateway) -> None:
+    """Envoy's default let an instance that had just returned fail calls for another second."""
+    resources, _ = gateway.compile(f"{HEAD}- {{forward: orders}}")
+    ejecting = [cluster for cluster in resources["clusters"] if "outlier_detection" in cluster]
+    assert {cluster["common_lb_config"]["update_merge_window"] for cluster in ejecting} == {"0s"}

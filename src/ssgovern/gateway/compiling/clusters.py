@@ -193,8 +193,12 @@ class ServiceClusters:
             "lb_policy": policy or "ROUND_ROBIN",
             "connect_timeout": duration(_CONNECT_S),
             "circuit_breakers": {"thresholds": [limits | {"retry_budget": retries}]},
-            # Ejected instances get calls only if all are ejected.
-            "common_lb_config": {"healthy_panic_threshold": {"value": 1}},
+            "common_lb_config": {
+                # Ejected instances get calls only if all are ejected.
+                "healthy_panic_threshold": {"value": 1},
+                # By default, an ejection or a new weight may wait a second after the last change.
+                "update_merge_window": "0s",
+            },
             "outlier_detection": _ejection(breaker)
             | {"consecutive_5xx": in_a_row or 1, "enforcing_consecutive_5xx": 100 * bool(in_a_row)},
         }
