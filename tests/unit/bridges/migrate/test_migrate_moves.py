@@ -38,6 +38,13 @@ class Client:
     delay_s: float
     """The time from a cut to its next registration or heartbeat."""
     next_s: float = 0.0
+    grace_s: float = 5.0
+    """How long our nodes keep its instance after the loss of its connection."""
+    connections: int = 0
+
+    @property
+    def connection(self) -> str:
+        return f"{self.port}-{self.connections}"
 
     def listed(self, *, in_nacos: bool) -> PlacedInstance:
         name = f"s{self.port}"
@@ -47,7 +54,7 @@ class Client:
             place=ServiceKey("default", "default", name),
             lifespan=CONNECTION if in_nacos else self.lifespan,
             ip="h",
-            connection="" if in_nacos or self.lifespan is HEARTBEATS else str(self.port),
+            connection="" if in_nacos or self.lifespan is HEARTBEATS else self.connection,
         )
 
 
@@ -77,10 +84,11 @@ class World:
     def switch(self) -> None:
         for client in self.clients:
             client.next_s = self.now_s + client.delay_s
+            client.connections += 1
             if client.lifespan is CONNECTION and self.is_at_nacos:
                 self.nacos.pop((client.port, "grpc"), None)
             elif client.lifespan is CONNECTION:
-                self.ours[client.port, "own"].ends_s = self.now_s + 5
+                self.ours[client.port, "own"].ends_s = self.now_s + client.grace_s
         self.is_at_nacos = not self.is_at_nacos
 
     def stop(self, client: Client) -> None:
@@ -191,6 +199,20 @@ def test_no_instance_leaves_our_lists_in_any_switch(pause_s: float) -> None:
         assert not world.planner.switches.remaining_s
         assert world.originals("nacos" if world.is_at_nacos else "ours") == ports
     world.run(HOLD_S)
+    assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
+
+
+@pytest.mark.parametrize("pause_s", range(32, 80, 4))
+def test_a_lost_connection_is_no_arrival(pause_s: float) -> None:
+    """Regression: a slow client's copy was removed, because its leftover was still listed."""
+    world = mixed_fleet()
+    world.clients[-1].grace_s = 60.0
+    for _ in range(5):
+        world.switch()
+        world.run(pause_s)
+        assert not world.missed["ours"]
+    world.run(60.0 + HOLD_S)
+    ports = [client.port for client in world.clients]
     assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
 
 

@@ -115,6 +115,8 @@ class _InstanceState:
     """Set if its copy was handed over, until it is known where its client is."""
     pending: CarryChanges | HandOver | None = None
     """The write to make before the mirrors' own."""
+    old_connection: str = ""
+    """The connection that it had to us before it arrived in Nacos, while we still list that."""
 
     def at(self, side: _Side) -> _AtSide:
         """Return the part for one side."""
@@ -282,6 +284,7 @@ class SwitchTracker:
         state.stand_in = state.handed = state.pending = there.gone = there.arrived_s = None
         if key in other.present:
             before = _Timed(other.present[key], now_s)
+            state.old_connection = before.instance.connection
         if before is None or Lifespan.OTHER in (new.lifespan, before.instance.lifespan):
             # A program that has changed its protocol has restarted, so no switch has moved it.
             return
@@ -307,6 +310,8 @@ class SwitchTracker:
                 at.carried = None
             elif at.carried and state.pending:
                 at.carried = at.carried._replace(since_s=now_s)
+        if (ours := self._ours.present.get(key)) is None or ours.connection != state.old_connection:
+            state.old_connection = ""
         if state.stand_in and now_s >= self._held_until_s(self._ours, state.stand_in):
             state.stand_in = None
         if isinstance(state.pending, CarryChanges):
@@ -318,7 +323,9 @@ class SwitchTracker:
     def _release_lingering(self, side: _Side, other: _Side, now_s: float) -> None:
         lost = []
         for key, at in self._at(side):
-            if key in other.present:
+            # A leftover from before the last switch does not show that its client has returned.
+            is_leftover = side.is_nacos and self._states[key].old_connection
+            if key in other.present and not is_leftover:
                 at.gone = None
             elif at.gone and now_s - at.gone.since_s < LINGER_S:
                 lost.append(at.gone.instance)
@@ -458,7 +465,8 @@ class SwitchTracker:
                 source.pop(key, None)
             elif state.ours.carried:
                 source[key] = state.ours.carried.instance
-            if state.stand_in or state.nacos.arrived_s is not None:
+            is_returning = state.old_connection and state.nacos.gone
+            if state.stand_in or state.nacos.arrived_s is not None or is_returning:
                 leftovers.add(key)
         return MirrorLists(list(source.values()), _without(ours.listed, leftovers, set()))
 
