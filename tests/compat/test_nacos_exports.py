@@ -34,7 +34,8 @@ def _exported(move: Move) -> bytes:
         path, query = "/v3/admin/cs/config/export", {"namespaceId": move.namespace}
     else:
         path, query = "/v1/cs/configs", {"exportV2": "true", "tenant": move.namespace}
-    return move.old.http.get(path, params=query).raise_for_status().content
+    # Nacos 2.5 and 3.0 fail without `ids`, which their consoles always send.
+    return move.old.http.get(path, params=query | {"ids": ""}).raise_for_status().content
 
 
 def _import(console: httpx.Client, namespace: str, archive: bytes) -> str:
