@@ -216,6 +216,19 @@ def test_a_lost_connection_is_no_arrival(pause_s: float) -> None:
     assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
 
 
+@pytest.mark.parametrize("grace_s", [40.5, 60.5, 150.5])
+def test_a_copy_stays_beside_a_leftover_that_outlasts_the_hold(grace_s: float) -> None:
+    """Regression: mass expiry protection kept the leftovers, which then ended without a copy."""
+    world = mixed_fleet()
+    for client in world.clients:
+        client.grace_s = grace_s
+    for _ in range(2):
+        world.switch()
+        world.run(4 * HOLD_S)
+    assert not world.missed["ours"]
+    assert world.serving("ours") == [client.port for client in world.clients]
+
+
 def test_the_way_back_to_a_nacos_whose_lists_lag() -> None:
     """Regression: a busy Nacos listed clients and the bridge's writes up to 90 s late."""
     world = World(*[(CONNECTION, 1.0)] * 90, (HEARTBEATS, 1.0))

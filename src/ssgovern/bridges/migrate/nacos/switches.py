@@ -301,8 +301,12 @@ class SwitchTracker:
             here.carried = _Timed(changed, now_s)
 
     def _expire(self, key: ServiceAddress, state: _InstanceState, now_s: float) -> None:
+        if (ours := self._ours.present.get(key)) is None or ours.connection != state.old_connection:
+            state.old_connection = ""
         for side, at in ((self._nacos, state.nacos), (self._ours, state.ours)):
-            if at.arrived_s is not None and now_s - at.arrived_s >= self._hold_s:
+            # Mass expiry protection can keep our leftover for longer than a hold.
+            holds = _HOLDS_MAX if side.is_nacos and state.old_connection else 1
+            if at.arrived_s is not None and now_s - at.arrived_s >= holds * self._hold_s:
                 at.arrived_s = None
             if at.failed and at.failed.since_s <= now_s - _EVIDENCE_S:
                 at.failed = None
@@ -310,8 +314,6 @@ class SwitchTracker:
                 at.carried = None
             elif at.carried and state.pending:
                 at.carried = at.carried._replace(since_s=now_s)
-        if (ours := self._ours.present.get(key)) is None or ours.connection != state.old_connection:
-            state.old_connection = ""
         if state.stand_in and now_s >= self._held_until_s(self._ours, state.stand_in):
             state.stand_in = None
         if isinstance(state.pending, CarryChanges):
@@ -465,8 +467,7 @@ class SwitchTracker:
                 source.pop(key, None)
             elif state.ours.carried:
                 source[key] = state.ours.carried.instance
-            is_returning = state.old_connection and state.nacos.gone
-            if state.stand_in or state.nacos.arrived_s is not None or is_returning:
+            if state.stand_in or state.nacos.arrived_s is not None:
                 leftovers.add(key)
         return MirrorLists(list(source.values()), _without(ours.listed, leftovers, set()))
 
