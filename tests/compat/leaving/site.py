@@ -257,7 +257,12 @@ class LeavingSite:
                     running[Service(namespace, service["groupName"], service["serviceName"])] = (
                         addresses
                     )
-        for log in self.nacos.access_logs:
+        # Tomcat logs a request after its response.
+        logs = self.nacos.access_logs
+        wait_until(
+            lambda: sum(log.read_text().count("withInstances") for log in logs) >= len(NAMESPACES)
+        )
+        for log in logs:
             log.write_text(re.sub(r".*withInstances.*\n", "", log.read_text()))
         return running
 
