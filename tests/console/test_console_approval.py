@@ -297,7 +297,6 @@ def test_a_logout_removes_the_drafts_from_the_browser(opened: Callable[[str, str
     page = opened("admin", ADMIN)
     page.goto("/config/edit?item=left.yaml")
     page.locator("textarea[name=content]").fill("password: hush\n")
-    page.context.clear_cookies()
     enter(page, "admin", ADMIN)
     assert "hush" in page.evaluate("JSON.stringify(localStorage)")
     page.get_by_role("button", name="Log out").click()

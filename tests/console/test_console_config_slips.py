@@ -123,6 +123,7 @@ def test_only_a_reader_of_a_secret_can_make_its_content_public(
     node.registry.configuration.publish("vault.yaml", "key: hush\n", secret=True)
     node.administer("users", "add", "pia", "--role", "config-publisher", "--password-stdin")
     page = opened("admin", ADMIN)
+    page.goto("about:blank")
     page.context.clear_cookies()
     page.request.post("/login", form={"user": "pia", "password": READER})
     page.goto("/config/edit?item=vault.yaml")

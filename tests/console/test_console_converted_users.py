@@ -68,6 +68,7 @@ def test_a_colleague_from_nacos_logs_in_and_does_the_daily_work(
             expect(page.locator("#users tr", has_text="ex-nacos.ROLE_ADMIN")).to_have_count(1)
             expect(page.locator("#users tr", has_text="来自 Nacos")).to_contain_text("shop")
 
+            page.goto("about:blank")
             context.clear_cookies()
             page.goto("/login")
             log_in("nacos")

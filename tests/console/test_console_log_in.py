@@ -229,6 +229,8 @@ def test_a_restricted_reader_sees_only_permitted_services(guarded: Guarded, page
 
 def enter(page: Page, user: str, password: str) -> None:
     """Log in, replacing any previous login."""
+    # A live page would notice the end of its login, and its redirect would interrupt ours.
+    page.goto("about:blank")
     page.context.clear_cookies()
     page.goto("/")
     log_in(page, user, password)
@@ -247,7 +249,8 @@ def shown_once(page: Page) -> str:
     expect(page.locator("#sheet .secret")).to_be_visible()
     page.get_by_role("button", name="I have saved it").click()
     expect(page.locator("#sheet > *")).to_have_count(0)
-    assert secret not in page.content()
+    # Unlike `page.content()`, a locator waits if the page goes on to the login.
+    assert secret not in page.locator("html").inner_html()
     return secret
 
 

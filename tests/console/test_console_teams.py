@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Page, expect
 from support.ports import free_port
 from support.transacting import stuck_transfer
 from support.waiting import wait_until
-from test_console_log_in import ADMIN, READER, Guarded
+from test_console_log_in import ADMIN, READER, Guarded, enter
 
 import ssgovern
 import ssgovern.blocking
@@ -61,15 +61,6 @@ def in_thread(work: Coroutine[None, None, None]) -> None:
     """Playwright occupies this thread's event loop."""
     with ThreadPoolExecutor(1) as pool:
         pool.submit(asyncio.run, work).result()
-
-
-def enter(page: Page, user: str, password: str) -> None:
-    page.context.clear_cookies()
-    page.goto("/")
-    page.fill("[name=user]", user)
-    page.fill("[name=password]", password)
-    page.keyboard.press("Enter")
-    page.wait_for_selector("nav")
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
