@@ -12,6 +12,7 @@ from typing import Any, Unpack, cast
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from ssgovern import blocking
+from ssgovern.sdk.blocking.uwsgi import prepare_uwsgi_for_threads
 from ssgovern.sdk.client.connections.client_metadata import service_of_run
 from ssgovern.sdk.client.registrations.auto_registration import DRAIN_S
 from ssgovern.sdk.client.registrations.listening_sockets import place_of
@@ -57,7 +58,7 @@ def govern[A: WSGIApplication](
     served.warn_of_django_hosts(_logger)
     auto_registration = None
     if not served.is_offline:
-        _warn_of_uwsgi()
+        prepare_uwsgi_for_threads()
         if port is not None:
             # Each worker registers over a separate connection, which `make` creates after the fork.
             make = (lambda: connect(**served.connecting)) if registry is None else registry._make
@@ -117,19 +118,4 @@ def _maybe_warn_of_lost_body(environ: WSGIEnvironment, service: str) -> None:
             "%s received a request body without Content-Length, which Django reads as empty: set"
             " `max-body` on the gateway's entry, which adds it, or have the client send it",
             service,
-        )
-
-
-def _warn_of_uwsgi() -> None:
-    """Name the options without which the SDK's threads do not run in uWSGI's workers."""
-    uwsgi = sys.modules.get("uwsgi")
-    if uwsgi is None or not hasattr(uwsgi, "opt"):
-        return
-    missing = [] if uwsgi.has_threads else ["--enable-threads"]
-    if uwsgi.worker_id() == 0 and not any("fork-hooks" in option for option in uwsgi.opt):
-        missing.append("--lazy-apps")
-    if missing:
-        _logger.error(
-            "rules and instance lists may not reach uWSGI's workers: start it with %s",
-            " ".join(missing),
         )

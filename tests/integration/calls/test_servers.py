@@ -277,16 +277,17 @@ def test_a_worker_that_fails_to_boot_hands_nothing_over(site: Site) -> None:
 
 
 def test_uwsgi_is_told_what_it_needs(site: Site) -> None:
-    """Under uWSGI the log names the missing options and the command that drains."""
+    """Under uWSGI the log names the command that drains, and no option is missing."""
     site.start(UWSGI)
     site.until(lambda: f"ss-govern run {site.service} --port {site.port} -- uwsgi" in site.log())
-    assert "--lazy-apps" in site.log()
+    assert "--lazy-apps" not in site.log()
 
 
-def test_uwsgi_drains_under_the_run_command(site: Site) -> None:
-    """With the documented options, uWSGI's workers make governed calls and a stop loses none."""
+@pytest.mark.parametrize("options", ["", "--enable-threads --lazy-apps"])
+def test_uwsgi_drains_under_the_run_command(site: Site, options: str) -> None:
+    """With the documented command, uWSGI's workers make governed calls and a stop loses none."""
     run = "ss-govern run {service} --port {port} --host 127.0.0.1 --grace 0.5 --"
-    site.start(f"{run} {UWSGI} --enable-threads --lazy-apps")
+    site.start(f"{run} {UWSGI} {options}")
     site.until_served()
     site.stop_under_load()
     assert "ss-govern run" not in site.log()

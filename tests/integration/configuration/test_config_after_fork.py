@@ -38,6 +38,15 @@ def app(environ, start_response):
     start_response("200 OK", [])
     return [str(sizes()).encode()]
 """
+BUSY_THREAD = """
+import threading
+
+def spin():
+    while True:
+        pass
+
+threading.Thread(target=spin, daemon=True).start()
+"""
 POOL = """
 import multiprocessing, signal, settings
 pool = multiprocessing.get_context("fork").Pool(2)
@@ -46,7 +55,7 @@ signal.pause()
 TASKS = "import celery, settings\napp = celery.Celery(broker='memory://')"
 GUNICORN = "gunicorn settings:app --preload -w 2 -b 127.0.0.1:{port}"
 UWSGI = (
-    "uwsgi --http-socket 127.0.0.1:{port} --master --enable-threads -w settings:app"
+    "uwsgi --http-socket 127.0.0.1:{port} -w settings:app"
     f" --pythonpath {Path(ssgovern.__file__).parents[1]}"
     f" --pythonpath {sysconfig.get_path('purelib')}"
 )
@@ -117,10 +126,11 @@ def output_of(program, folder, env):
     [
         GUNICORN,
         f"{GUNICORN} -k gevent",
+        f"{UWSGI} --master -p 2",
         "python pool.py",
         "celery -A tasks worker --pool prefork -c 2",
     ],
-    ids=["gunicorn", "gevent", "multiprocessing", "celery"],
+    ids=["gunicorn", "gevent", "uwsgi", "multiprocessing", "celery"],
 )
 def test_idle_workers_follow_changes_and_count_in_a_wait(tmp_path, env, server):
     """Workers that have read nothing call their listeners, and a wait includes them."""
@@ -135,21 +145,31 @@ def test_idle_workers_follow_changes_and_count_in_a_wait(tmp_path, env, server):
         assert "Traceback" not in log()
 
 
-def test_a_worker_of_uwsgi_catches_up_at_its_first_read(tmp_path, env, registry):
-    """Without Python's fork hooks, a worker still sees what changed and was deleted meanwhile."""
+@pytest.mark.parametrize("options", ["--master", "--master --threads 4", "-p 2"])
+def test_a_worker_of_uwsgi_starts_while_a_thread_is_busy(tmp_path, env, registry, options):
+    """A worker that is forked without the GIL would hang."""
     port = free_port()
+    (tmp_path / "settings.py").write_text(SETTINGS + BUSY_THREAD)
     registry.configuration.publish("app2.yaml", "size: 9")
-    with running(UWSGI.format(port=port), tmp_path, env) as log:
+
+    def answer():
+        return httpx.get(f"http://127.0.0.1:{port}", timeout=60, trust_env=False).text
+
+    with running(f"{UWSGI.format(port=port)} {options}", tmp_path, env) as log:
         wait_until(lambda: "spawned uWSGI worker" in log(), log, 90)
+        assert answer() == "[1, 1, 1, 9]"
         registry.configuration.delete("app2.yaml")
-        assert publish(tmp_path, env, "size: 2").returncode == 0
-
-        def answer():
-            return httpx.get(f"http://127.0.0.1:{port}", timeout=60, trust_env=False).text
-
+        registry.configuration.publish("app.yaml", "size: 2")
         wait_until(lambda: answer() == "[2, 2, 2]", log)
-        assert "2 programs have it" in publish(tmp_path, env, "size: 3").stdout
-        assert answer() == "[3, 3, 3]"
+        assert "--lazy-apps" not in log()
+
+
+@pytest.mark.parametrize("option", ["--mount /more=settings:app", "--mule"])
+def test_uwsgi_is_left_alone_where_its_fork_hooks_crash(tmp_path, env, option):
+    """The log then names the option that avoids the fork."""
+    with running(f"{UWSGI.format(port=free_port())} --master {option}", tmp_path, env) as log:
+        wait_until(lambda: "spawned uWSGI worker" in log(), log, 90)
+        assert "start it with --lazy-apps" in log()
 
 
 def test_a_child_keeps_the_last_good_value_and_leaves_no_absent_subscriber(tmp_path, env):

@@ -1,8 +1,8 @@
 """The thread and the asynchronous client behind a blocking client, one pair for each process.
 
 A forked child opens its own pair and resumes the live values there: soon after the fork, or at its
-first use of the client, because uWSGI forks without running Python's hooks. Invariants: a child
-never uses or frees its parent's pair; a fork never waits for a node.
+first use of the client, if that comes sooner. Invariants: a child never uses or frees its parent's
+pair; a fork never waits for a node.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from weakref import WeakKeyDictionary
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.runtime.threads import NativeThread, wait_for
 from ssgovern.sdk.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
+from ssgovern.sdk.blocking.uwsgi import prepare_uwsgi_for_threads
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.item_follower import ItemFollower, ItemSource
 from ssgovern.sdk.configuration.live import LiveValue
@@ -55,6 +56,7 @@ class ProcessConnection:
 
     def open(self) -> None:
         """Start the thread, and open the client in it."""
+        prepare_uwsgi_for_threads()
         self._start()
         _open[self] = None
         atexit.register(self.close)
