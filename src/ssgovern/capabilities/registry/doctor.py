@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from functools import partial
 
-from ssgovern.cli.doctor.visit import DoctorVisit, ask_every_primary, stored_instances
+from ssgovern.cli.doctor.visit import DoctorVisit, ask_every_primary
 from ssgovern.model.hosts import is_loopback
 from ssgovern.model.names import GATEWAYS_GROUP, SYSTEM_NAMESPACE
 from ssgovern.server.health.findings import Finding
@@ -26,13 +26,10 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
 
 async def _without_configuration(visit: DoctorVisit) -> AsyncIterator[Finding]:
     services = [
-        f"{registry.namespace}/{service.service}"
+        f"{key.namespace}/{key.service}"
         for registry in visit.namespaces
-        for service in await registry.services()
-        if any(
-            _MISSING_CONFIG in instance.metadata
-            for instance in await stored_instances(registry, service.key)
-        )
+        for key, instances in (await visit.instances(registry)).items()
+        if any(_MISSING_CONFIG in instance.metadata for instance in instances)
     ]
     if services:
         yield Finding(

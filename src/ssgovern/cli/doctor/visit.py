@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
-from typing import NamedTuple
+import asyncio
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 
 from google.protobuf.message import Message
 
 from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId
 from ssgovern.model.hosts import is_loopback
 from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
+from ssgovern.runtime.concurrency import for_each
 from ssgovern.sdk.client.admin.all_nodes import (
     ask_all,
     ask_node,
@@ -27,8 +31,11 @@ from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
 
+type InstancesByService = Mapping[ServiceKey, Sequence[model_pb2.Instance]]
 
-class DoctorVisit(NamedTuple):
+
+@dataclass(frozen=True, slots=True)
+class DoctorVisit:
     """An admin's client, and what `doctor` knows of the cluster."""
 
     namespaces: Sequence[Registry]
@@ -39,6 +46,8 @@ class DoctorVisit(NamedTuple):
     """The time by the nodes' clocks."""
     note: Callable[[str, str], None] = lambda _name, _text: None
     """Adds a line to the head of the report."""
+    _instances: dict[str, InstancesByService] = field(default_factory=dict)
+    _reading: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
 
     @property
     def spans_machines(self) -> bool:
@@ -54,6 +63,16 @@ class DoctorVisit(NamedTuple):
             if node.settings.get(f"{protocol}.port", "0") != "0"
         }
         return [registry for registry in self.namespaces if registry.namespace in names]
+
+    async def instances(self, registry: Registry) -> InstancesByService:
+        """Return the `stored_instances` of a client's namespace, which all checks share."""
+        namespace = registry.namespace
+        async with self._reading[namespace]:
+            if namespace not in self._instances:
+                keys = [summary.key for summary in await registry.services()]
+                lists = await for_each(keys, partial(stored_instances, registry))
+                self._instances[namespace] = dict(zip(keys, lists, strict=True))
+        return self._instances[namespace]
 
 
 DoctorCheck = Callable[[DoctorVisit], AsyncIterator[Finding]]

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.cli.doctor.visit import DoctorVisit, stored_instances
+from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
-from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.model import DEFAULT_GROUP
 from ssgovern.protocols.consul.definitions import UNCHECKED
 from ssgovern.protocols.consul.sessions import GROUP, TIED
-from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.health.findings import Finding
+from ssgovern.wire.pb import model_pb2
 
 _NAMED_MAX = 10
 
@@ -18,11 +18,10 @@ _NAMED_MAX = 10
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     """Name the services with an instance that has no check, and the sessions without a TTL."""
     for registry in visit.served_by("consul"):
-        services = await registry.services(group=DEFAULT_GROUP)
         names = [
-            service.service
-            for service in services
-            if await _is_unchecked(registry, service.service)
+            key.service
+            for key, instances in (await visit.instances(registry)).items()
+            if key.group == DEFAULT_GROUP and any(map(_is_unchecked, instances))
         ]
         if names:
             yield Finding(
@@ -53,10 +52,10 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
             )
 
 
-async def _is_unchecked(registry: Registry, service: str) -> bool:
-    key = ServiceKey(registry.namespace, DEFAULT_GROUP, service)
-    return any(
-        instance.persistent and not instance.checks and instance.metadata.get(UNCHECKED) != "true"
-        for instance in await stored_instances(registry, key)
-        if instance.foreign.protocol == "consul"
+def _is_unchecked(instance: model_pb2.Instance) -> bool:
+    return (
+        instance.foreign.protocol == "consul"
+        and instance.persistent
+        and not instance.checks
+        and instance.metadata.get(UNCHECKED) != "true"
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.cli.doctor.visit import DoctorVisit, stored_instances
+from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
 from ssgovern.errors import NotFoundError
 from ssgovern.model import ServiceKey
@@ -64,10 +64,10 @@ async def _unprobed(visit: DoctorVisit) -> list[str]:
     )
     unprobed = []
     for registry in visit.namespaces if is_probing else ():
-        for summary in await registry.services():
+        for key, instances in (await visit.instances(registry)).items():
             lacking = [
                 instance
-                for instance in await stored_instances(registry, summary.key)
+                for instance in instances
                 if instance.foreign.protocol == document.PROTOCOL
                 and ORIGIN not in instance.metadata
                 if not (
@@ -76,9 +76,9 @@ async def _unprobed(visit: DoctorVisit) -> list[str]:
                     or document.is_portless(instance)
                 )
             ]
-            exempt = await _exempt_clusters(registry, summary.key) if lacking else ()
+            exempt = await _exempt_clusters(registry, key) if lacking else ()
             unprobed += [
-                f"{summary.key} {instance.id}"
+                f"{key} {instance.id}"
                 for instance in lacking
                 if document.cluster_of(instance) not in exempt
             ]

@@ -16,6 +16,7 @@ from ssgovern import Audience
 from ssgovern.capabilities.rules.commands.statuses import unread_by_sentinel
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.protocols.nacos import doctor, limits
 from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.wire.pb.health_pb2 import HEALTH_DOCTOR, HealthRequest
@@ -44,7 +45,7 @@ def test_a_refused_data_source_is_named(tmp_path: Path, caplog: pytest.LogCaptur
             return [
                 finding.detail
                 async for finding in doctor.check(
-                    Mock(facts={1: facts}, namespaces=[served.registry])
+                    DoctorVisit([served.registry], Mock(), {1: facts}, 0)
                 )
             ]
 
@@ -149,7 +150,7 @@ def test_doctor_names_a_client_that_has_stopped_listening(
                 [
                     finding.detail
                     async for finding in doctor.check(
-                        Mock(facts={1: facts}, namespaces=[served.registry])
+                        DoctorVisit([served.registry], Mock(), {1: facts}, 0)
                     )
                 ]
             )

@@ -20,6 +20,7 @@ from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.capabilities.transactions import doctor as transactions
 from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit
 from ssgovern.errors import UnavailableError
+from ssgovern.model import ServiceKey
 from ssgovern.sdk.rules.language.items import DocumentName
 
 
@@ -133,3 +134,18 @@ def test_gateways(
     )
     registry.configuration.followers = AsyncMock(return_value=followers)
     assert said(rules.check, registry) == expected
+
+
+def test_concurrent_checks_share_one_reading_of_the_instances() -> None:
+    """Otherwise each check would send a request for every service."""
+    keys = [ServiceKey("prod", "default", name) for name in ("orders", "stock")]
+    registry = AsyncMock(namespace="prod", _deadline=Mock())
+    registry.services.return_value = [Canned(key=key) for key in keys]
+    registry._session.call.return_value = Canned(instances=["an instance"])
+
+    async def run() -> list[Any]:
+        visit = DoctorVisit([registry], Mock(), {}, NOW_MS)
+        return await asyncio.gather(*(visit.instances(registry) for _ in range(3)))
+
+    assert asyncio.run(run()) == [{key: ["an instance"] for key in keys}] * 3
+    assert registry._session.call.await_count == len(keys)
