@@ -18,7 +18,7 @@ from ssgovern.model.topics import Usage, split_group
 from ssgovern.sdk.configuration.config import OnChange
 from ssgovern.sdk.configuration.live import LiveValue, SourceOf
 from ssgovern.sdk.configuration.profiles import is_series
-from ssgovern.sdk.configuration.supplied import follower_class
+from ssgovern.sdk.configuration.supplied_follower import follower_class
 from ssgovern.sdk.configuration.tree import EMPTY, relaxed, walk
 from ssgovern.sdk.configuration.value_reader import Parsed, Reader
 from ssgovern.sdk.configuration.values import ConfigVersion

@@ -17,7 +17,7 @@ from ssgovern.model import Pattern
 from ssgovern.model.topics import Usage
 from ssgovern.sdk.configuration.item_follower import ItemSource
 from ssgovern.sdk.configuration.live import LiveValue
-from ssgovern.sdk.configuration.supplied import follower_class
+from ssgovern.sdk.configuration.supplied_follower import follower_class
 from ssgovern.sdk.configuration.value_reader import Reader
 from ssgovern.sdk.configuration.values import ConfigVersion
 
