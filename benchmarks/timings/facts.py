@@ -1,5 +1,6 @@
 """The values that fill the steps, by name. Some are made anew for each run, which is not timed."""
 
+import asyncio
 import itertools
 import re
 import shutil
@@ -8,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from benchmarks.company.plan import item_content
+from benchmarks.company.servers import WAIT_S_MAX
 from benchmarks.timings.sample import PORT, Sample, SampleService, for_all
 from ssgovern.sdk.client.admin.access import AccessAdministration
 from ssgovern.sdk.transactions.client import Coordinator
@@ -121,7 +123,12 @@ async def held_rollout(sample: Sample, name: str) -> str:
 
 @_fact
 async def aborted_rollout(sample: Sample, name: str) -> str:
-    return await _steered(sample, name, "abort")
+    await _steered(sample, name, "abort")
+    path = f"{_SPACE}/services/default/{name}/rollouts"
+    async with asyncio.timeout(WAIT_S_MAX):
+        while (await sample.http.get(path)).json()["rollouts"][0]["state"] != "rolled-back":
+            await asyncio.sleep(0.1)
+    return name
 
 
 # --- items and rules ----------------------------------------------------------------------
