@@ -108,7 +108,8 @@ def _run_command(sample: Sample, argv: list[str], step: Step) -> tuple[float, st
     code = process.returncode = os.waitstatus_to_exitcode(status)
     said = log.read_text(errors="replace")
     is_finding = code == 1 and step.may_exit_1 and "Error: " not in said
-    fault = f"exit code {code}: {said[-300:].strip()}" if code and not is_finding else ""
+    is_expected = is_finding or (code == 2 and step.may_exceed_limit and "more than" in said)
+    fault = f"exit code {code}: {said[-300:].strip()}" if code and not is_expected else ""
     return usage.ru_utime + usage.ru_stime, fault
 
 

@@ -34,7 +34,7 @@ class Step:
     may_exit_1: bool = False
     """Whether the command reports its findings with that exit code."""
     may_exceed_limit: bool = False
-    """Whether the node refuses the request for a large sample, by a documented limit."""
+    """Whether a documented limit refuses the step for a large sample."""
     adds_data: bool = False
     """Whether it enlarges the sample, so that it must run last and only once."""
 
