@@ -123,7 +123,8 @@ def follow_the_guide(shop: Shop, service: str) -> None:
     # The page leaves out the latest seconds, whose counts may be incomplete.
     wait_until(lambda: first_link("Slow")[1] == _SLOW, lambda: first_link("Slow"))
     assert first_link("Frequent")[1] == _IN_A_LOOP
-    assert "GET /report" in get(shop.spring.http_port, first_link("Slow")[0])[1]
+    trace_page = get(shop.spring.http_port, first_link("Slow")[0])[1]
+    assert "GET /report" in trace_page.replace("<wbr>", "")
 
 
 @pytest.mark.parametrize("pool", _POOLS)
