@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from console_site import Site
-from playwright.sync_api import Locator, Page, Route, expect
+from playwright.sync_api import Locator, Page, expect
 from playwright.sync_api import TimeoutError as PlaywrightTimeoutError
 from support.waiting import wait_until
 
@@ -323,16 +323,15 @@ def test_language_and_theme(
 def test_a_tab_that_reconnects_changes_no_language(open_page: Open) -> None:
     """A tab keeps its language after another has switched, and does not undo that choice."""
     page = open_page("/")
-    streams: list[Route] = []
-    page.route("**/live/services?*", lambda route: streams.append(route), times=1)
-    with page.expect_request("**/live/services?*"):
-        page.goto(page.url + "services?q=no-such&lang=zh")
+    page.route("**/live/services?*", lambda route: route.abort())
+    page.goto(page.url + "services?q=no-such&lang=zh")
+    expect(page.locator("#banner")).to_be_visible()
     shown = page.locator("#listing").inner_text()
-    # The page ends a silent stream itself after 5 s, so the wait must begin before the other tab.
-    with page.expect_response(lambda response: urlsplit(response.url).path == "/services"):
-        other = page.context.new_page()
-        other.goto(page.url.replace("lang=zh", "lang=en"))
-        streams[0].abort()
+    other = page.context.new_page()
+    other.goto(page.url.replace("lang=zh", "lang=en"))
+    # After every failed attempt to reconnect, the page fetches itself to check the login.
+    page.wait_for_event("response", lambda response: urlsplit(response.url).path == "/services")
+    page.unroute("**/live/services?*")
     expect(page.locator("#banner")).to_be_hidden()
     assert page.locator("#listing").inner_text() == shown
     other.get_by_role("link", name="Overview").first.click()
