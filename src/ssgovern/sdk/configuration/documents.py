@@ -62,6 +62,7 @@ _REASONS = {
 
 def version_from_wire(message: pb.ConfigVersion) -> ConfigVersion:
     """Convert a protobuf message to a `ConfigVersion`."""
+    labels = message.labels
     return ConfigVersion(
         version=message.version,
         type=message.type,
@@ -72,7 +73,8 @@ def version_from_wire(message: pb.ConfigVersion) -> ConfigVersion:
         author=message.author,
         comment=message.comment,
         description=message.description,
-        labels=MappingProxyType(dict(sorted(message.labels.items()))),
+        # Iterating over a protobuf map is slow, even over an empty one.
+        labels=MappingProxyType(dict(sorted(labels.items())) if labels else {}),
         deleted=message.deleted,
         restores=message.restores,
         revision=message.revision,

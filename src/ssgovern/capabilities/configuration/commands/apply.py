@@ -7,6 +7,7 @@ import hashlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from importlib.util import find_spec
+from operator import attrgetter
 from pathlib import Path
 
 import click
@@ -16,6 +17,7 @@ from ssgovern.capabilities.configuration.commands.sync import (
     ItemSync,
     check_patterns,
     is_named,
+    present_versions,
     secret_option,
 )
 from ssgovern.capabilities.configuration.commands.text import (
@@ -69,8 +71,9 @@ def read_files(folder: Path, encoding: str = "") -> dict[str, str]:
     """
     found: dict[str, str] = {}
     faults = []
-    for path in sorted(folder.rglob("*")):
-        parts = path.relative_to(folder).parts
+    # Comparing paths and `relative_to` would cost more than reading the files.
+    for path in sorted(folder.rglob("*"), key=attrgetter("parts")):
+        parts = path.parts[len(folder.parts) :]
         name = "/".join(parts)
         is_hidden = any(part.startswith(".") for part in parts) and name != SCHEMA
         is_editor_backup = name.endswith("~")
@@ -166,7 +169,7 @@ async def apply(
     check_patterns(files, secrets)
     async with connected(target) as registry:
         configuration, group = registry.configuration, target.group_name
-        present = {item.name: item.version for item in await configuration.items(group=group)}
+        present = await present_versions(configuration, group)
         for validation in validations(files, present):
             name = validation.text.name
             async with hiding_secrets(configuration, group, name, secret=is_named(name, secrets)):
@@ -178,9 +181,8 @@ async def apply(
             target, configuration, "file", dry_run=dry_run, comment=comment, accept=accept
         )
         with reporting_stop(sync.done):
-            await sync.make(
-                group, wanted_of(files, secrets), prune=prune, release=release, strict=strict
-            )
+            wanted = wanted_of(files, secrets)
+            await sync.make(group, wanted, present, prune=prune, release=release, strict=strict)
         code = sync.report()
         if dry_run or wait_s is None:
             return code

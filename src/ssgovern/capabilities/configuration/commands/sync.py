@@ -159,6 +159,11 @@ async def _to_review(group: str, change: PlannedChange) -> pb.ReviewedItem:
     return reviewed(group, change.name, await change.wanted.read() if change.wanted else None)
 
 
+async def present_versions(configuration: Configuration, group: str) -> dict[str, ConfigVersion]:
+    """Return the present version of each item of a group, by name."""
+    return {item.name: item.version for item in await configuration.items(group=group)}
+
+
 class ItemSync:
     """Shows and applies the changes to groups of one namespace."""
 
@@ -194,6 +199,7 @@ class ItemSync:
         self,
         group: str,
         wanted: Mapping[str, DesiredItem],
+        present: Mapping[str, ConfigVersion] | None = None,
         *,
         prune: bool = False,
         release: str | None = None,
@@ -203,8 +209,8 @@ class ItemSync:
 
         A hazard that is not accepted ends the command beforehand. With `strict`, any warning does.
         """
-        items = await self._configuration.items(group=group)
-        present = {item.name: item.version for item in items}
+        if present is None:
+            present = await present_versions(self._configuration, group)
         found = list(changes(wanted, present, prune=prune))
         self._looked_at += len(wanted) + sum(
             planned_change.wanted is None for planned_change in found
