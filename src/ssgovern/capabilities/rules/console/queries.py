@@ -118,7 +118,7 @@ class RuleQueries:
         async def ask() -> list[ListedDocument]:
             return await (await self._shared_store()).listed()
 
-        found = await self._call.queries.fetch(("rules-all", *self.key[:2]), ask)
+        found = await self._call.queries.fetch(("rules-all", *self.key[:2]), ask, rests=True)
         if isinstance(found, SsGovernError):
             return found
         return [document for document in found if self.may_see(document.name)]
