@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import ssl
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -37,6 +38,8 @@ CHANGE_RECEIVER_PATH = "/ssg/v1/change-receiver"
 BACKUP_PATH = "/ssg/v1/backup"
 """A request to this path gets a piece of a copy of one of `BACKUP_FILES`."""
 BACKUP_FILES = ("counts.duckdb", "metrics.duckdb")
+_UNUSED_CONTEXT = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+"""Without a context, httpx builds a new one for every transport, even for plain HTTP."""
 
 
 class AnswerBytes:
@@ -81,7 +84,7 @@ async def post(
     UnavailableError, DeadlineExceededError or OverloadedError.
     """
     address = instance_id(collector.host, collector.port)
-    context, name = trust or (False, None)
+    context, name = trust or (_UNUSED_CONTEXT, None)
     connect_s = TELEMETRY_CONNECT_MS / 1000.0
     try:
         request = httpx.Request(

@@ -125,10 +125,19 @@ async def list_changes(
     async with asyncio.TaskGroup() as tasks:
         asking = [tasks.create_task(_or_missing(fetch)) for fetch in sources]
     parts += [task.result() for task in asking]
-    asked = [change for part in parts for change in part.changes if _is_asked(change, scope)]
+
+    async def with_readers(changes: list[SystemChange]) -> list[SystemChange]:
+        parts.append(await _or_missing(partial(_attributed, cluster_client, scope, changes)))
+        return parts[-1].changes or changes
+
+    # Finding readers scans every subscription, so it waits for the cut unless the filter needs it.
+    asked = [change for part in parts for change in part.changes]
+    asked = await with_readers(asked) if services else asked
+    asked = [change for change in asked if _is_asked(change, scope)]
     asked = instances.without_undoing_rollouts(instances.without_repeats(asked))
     found = sorted(filter(rights.allow, asked), key=lambda change: -change.time_ms)
-    shown = [_with_visible_readers(change, rights) for change in found[: query.limit]]
+    shown = found[: query.limit] if services else await with_readers(found[: query.limit])
+    shown = [_with_visible_readers(change, rights) for change in shown]
     for _, source in with_component(Capability, lambda capability: capability.changes):
         parts.append(await _or_missing(partial(_judged, source, cluster_client, shown)))
         shown = parts[-1].changes or shown
@@ -193,6 +202,15 @@ async def _judged(
     )
 
 
+async def _attributed(
+    cluster_client: ClusterClient, scope: ChangeScope, changes: list[SystemChange]
+) -> SystemChanges:
+    if not any(change.item and not change.service for change in changes):
+        return SystemChanges(changes=changes)
+    read = await shared_items(cluster_client, scope.namespace, scope.services)
+    return SystemChanges(changes=list(map(read.attributed, changes)), missing=read.missing)
+
+
 async def _from_items(cluster_client: ClusterClient, scope: ChangeScope, top: int) -> SystemChanges:
     if scope.namespace == SYSTEM_NAMESPACE:
         # Its items are the platform's own state, which changes all the time.
@@ -214,10 +232,6 @@ async def _from_items(cluster_client: ClusterClient, scope: ChangeScope, top: in
     answers, errors = split_errors(await ask_nodes(by_node, ask))
     found = [change for answer in answers.values() for change in answer.changes]
     missing = [error.message for error in errors.values()]
-    if any(not change.service for change in found):
-        read = await shared_items(cluster_client, scope.namespace, scope.services)
-        found = [read.attributed(change) for change in found]
-        missing += read.missing
     more = any(changes.more for changes in answers.values())
     return SystemChanges(changes=found, more=more, missing=missing)
 
@@ -235,7 +249,7 @@ class SharedItems(NamedTuple):
         An item also belongs to the service after which it is named, as `orders-prod.yaml` is. That
         covers a service that a bad version has crashed, and clients of other registries.
         """
-        if change.service:
+        if change.service or not change.item:
             return change
         prefixes = (change.item[:end] for end, mark in enumerate(change.item) if mark in ".-")
         named = [prefix for prefix in prefixes if prefix in self.services]
