@@ -14,7 +14,9 @@ from support.config_commands import with_commands_and_client
 from ssgovern.capabilities.rules.commands.apply import apply
 from ssgovern.capabilities.rules.commands.rules import check
 from ssgovern.cli.doctor.command import doctor
+from ssgovern.wire.frames import MessageType
 
+SEND = "Channel.send_request"
 CONTENT = "".join(f"key-{number}: some value\n" for number in range(20))
 BOUNDS = {
     "register": (1, 240),
@@ -44,14 +46,18 @@ def costs_with(services, folder):
 
         def count(frame, event, _argument):
             if event == "call" and frame.f_globals.get("__name__", "").startswith("ssgovern."):
-                counts[frame.f_code.co_qualname] += 1
+                name = frame.f_code.co_qualname
+                # The number of heartbeats depends on when a step begins.
+                if name == SEND and frame.f_locals["type_"] == MessageType.HEARTBEAT:
+                    return
+                counts[name] += 1
 
         sys.setprofile(count)
         try:
             yield
         finally:
             sys.setprofile(None)
-        costs[step] = counts["Channel.send_request"], counts.total()
+        costs[step] = counts[SEND], counts.total()
 
     async def body(command, registry):
         with counting("register"):
