@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any, cast
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 from support.builders import BILLING, ORDERS
 from support.web import FarNodes, Site, in_loop
 
 from ssgovern import limits
+from ssgovern.capabilities.rules.console.queries import RuleQueries
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.sdk.client.admin.audit import AuditPage
@@ -135,6 +137,29 @@ def test_a_costly_query_outlasts_the_page_that_stopped_waiting() -> None:
 
     in_loop(ask)
     assert len(started) == 1
+
+
+def test_the_listing_of_rules_outlasts_the_page_that_stopped_waiting() -> None:
+    """Regression: with 10,000 documents, an open page restarted the listing every second."""
+
+    async def ask() -> None:
+        queries, done = QueryCache(cast("ClusterClient", None)), asyncio.Event()
+
+        async def slowly() -> list[object]:
+            await done.wait()
+            return []
+
+        scope = {"type": "http", "headers": [], "query_string": b""}
+        store = Mock(listed=AsyncMock(side_effect=slowly))
+        with patch.object(RuleQueries, "_shared_store", return_value=store):
+            page = RuleQueries(Mock(), Mock(scope=scope, queries=queries.within(0.01)), ORDERS)
+            assert isinstance(await page.listed(), UnavailableError)
+            done.set()
+            stream = RuleQueries(Mock(), Mock(scope=scope, queries=queries), ORDERS)
+            assert await stream.listed() == []
+        assert store.listed.await_count == 1
+
+    in_loop(ask)
 
 
 def test_a_search_names_nodes_that_did_not_answer_and_counts_shards_without_one(
