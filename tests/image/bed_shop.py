@@ -83,7 +83,8 @@ class Installation(Terminal):
             (self.folder / f"{name}.yaml").write_text(manifest)
             wanted = yaml.safe_load("env:" + lines.partition("secret/")[0])
             pod = yaml.safe_load(manifest)["spec"]["template"]["spec"]
-            shown = {**pod, **pod["containers"][0], "env": pod["containers"][0]["env"][1:]}
+            # The first two variables are the application's version and its grace period.
+            shown = {**pod, **pod["containers"][0], "env": pod["containers"][0]["env"][2:]}
             assert wanted == {key: shown[key] for key in wanted}
         rules = [
             {"name": name, "match": {"path": f"/{name}/*"}, "forward": name, "strip": f"/{name}"}
