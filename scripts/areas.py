@@ -50,7 +50,7 @@ AREAS = {
 }
 _WHOLE_SYSTEMS = re.compile("company_faults|stock_|tls_recipes|upgrade")
 _UNTESTED = re.compile(
-    r"tests/(unit|sim|scenarios|property|conformance|typed)/|tests/compat/causes"
+    r"tests/(unit|sim|scenarios|property|conformance|typed|image)/|tests/compat/causes"
     r"|simulator/|benchmarks/(figures|timings)/|docs/(design|contributing)/|\.github/"
     r"|docs/(en|zh)/reference/maturity\.md|scripts/areas\.py"
     r"|(ARCHITECTURE|CHANGELOG|CONTRIBUTING|GLOSSARY|SECURITY)\.md"
