@@ -106,6 +106,7 @@
       <id>jmh</id>
       <properties>
         <sources>jmh</sources>
+        <maven.compiler.proc>full</maven.compiler.proc>
       </properties>
       <dependencies>
         <dependency>

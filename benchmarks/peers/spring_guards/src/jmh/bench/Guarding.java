@@ -9,6 +9,7 @@ import com.alibaba.csp.sentinel.slots.block.flow.FlowRule;
 import com.alibaba.csp.sentinel.slots.block.flow.FlowRuleManager;
 import io.ssgovern.spring.calls.Guard;
 import io.ssgovern.spring.calls.GuardedCall;
+import io.ssgovern.spring.calls.KeySources;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Rules;
@@ -28,7 +29,8 @@ public class Guarding {
   /** The property "rules" holds our two rules as a node sends them. */
   @Setup
   public void publishRules() {
-    guard = new Guard("stock", Guard.Place.BLOCK, RealRuntime.INSTANCE, null, circuit -> {});
+    var keys = new KeySources(System.err::println);
+    guard = new Guard("stock", Guard.Place.BLOCK, RealRuntime.INSTANCE, keys, null, circuit -> {});
     guard.configure(new Rules(Json.parse(System.getProperty("rules")), 0));
     if (guard.ruleIds().size() != 2) {
       throw new IllegalStateException("the rules in force are " + guard.ruleIds());
