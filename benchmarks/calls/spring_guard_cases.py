@@ -39,6 +39,7 @@ _LIMIT = "{{kind: limit, service: {}, rules: [{{{}}}]}}"
 _BREAKER = "{kind: breaker, service: stock, rules: [{level: service, open-when: {ratio: 50%}}]}"
 _ROUTE = "{kind: route, service: stock, rules: [{to: {version: v1}}]}"
 _SHARED_PER_S, _WINDOW_S = 100, 5
+_WARM_UP_ROUNDS_MAX = 40
 
 
 async def _build(bench: Bench, *names: str) -> dict[str, str]:
@@ -182,6 +183,22 @@ async def _starts(bench: Bench, paths: dict[str, str], of: dict[str, list[str]])
     return results
 
 
+async def _warm_up(bench: Bench, shop: _Gateway) -> None:
+    """Alternate load and rest until the load leaves the JIT compiler nothing to do.
+
+    Under steady load, the compiler gets only one thread's share of the core.
+    """
+    for _ in range(_WARM_UP_ROUNDS_MAX):
+        rate, _ = await _load(shop, 5)
+        began_s = time.monotonic()
+        await _until_idle(shop.pids)
+        rested_s = time.monotonic() - began_s
+        bench.say(f"{rate:.0f} requests a second, then {rested_s:.1f} s until idle")
+        if bench.quick or rested_s < 1:
+            return
+    raise RuntimeError(f"The JVM is still compiling after {_WARM_UP_ROUNDS_MAX} rounds of load.")
+
+
 async def _rates(bench: Bench, paths: dict[str, str], of: dict[str, list[str]]) -> Result:
     rates: dict[str, list[float]] = {OURS: [], _NACOS: []}
     async with contextlib.AsyncExitStack() as stack:
@@ -190,9 +207,7 @@ async def _rates(bench: Bench, paths: dict[str, str], of: dict[str, list[str]]) 
             bench.say(f"warming up with {name}")
             process, port = await stack.enter_async_context(_shop(bench, paths[name], of[name]))
             loaded[name] = _Gateway(port, [process.pid], _PATH)
-            # On one core, the compiler needs this long beside the requests.
-            await _load(loaded[name], 3 if bench.quick else 60)
-            await _until_idle([process.pid])
+            await _warm_up(bench, loaded[name])
         for name in [*rates] * bench.rounds:
             rates[name].append((await _load(loaded[name], bench.timing.measure_s))[0])
             await _until_idle(loaded[name].pids)
