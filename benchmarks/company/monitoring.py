@@ -159,7 +159,8 @@ class MonitoredCompany:
 
     async def _start_collector(self, stack: AsyncExitStack, place: Place, processes: int) -> None:
         """Start the collector, and wait until all its processes answer."""
-        argv = ["env", f"SS_GOVERN_TOKEN={self.nodes.admin_token}", *COMMAND, "telemetry"]
+        token = await self.nodes.create_collector_token()
+        argv = ["env", f"SS_GOVERN_TOKEN={token}", *COMMAND, "telemetry"]
         argv += [*self._flags, "--dir=telemetry", f"--server={self.nodes.addresses('listen')}"]
         argv += [f"--processes={processes}", *(f"--{k}-port={n}" for k, n in self.ports.items())]
         self._server = _started(stack, argv, place)

@@ -209,6 +209,14 @@ class Installation:
                 created = await AccessAdministration(registry).create_token(roles=PROGRAM_ROLES)
                 self.team_tokens[team] = created.token
 
+    async def create_collector_token(self) -> str:
+        """Return a new token for a collector, which refuses an admin's."""
+        # A cluster that has only its first token must store an admin's before any other.
+        for role in ("admin", "telemetry-collector"):
+            created = await self.command("access", "tokens", "create", "--role", role)
+            created.check_returncode()
+        return created.stdout.strip()
+
     async def apply_rules(self, company: Company) -> None:
         """Publish the rules, gateway routes and alarms. Raises StartError."""
         folders = {
@@ -295,11 +303,7 @@ async def our_collector(
     """
     argv = ["nice", "-n10", "env"]
     if installation.admin_token:
-        # A cluster that has only its first token must store an admin's before any other.
-        for role in ("admin", "telemetry-collector"):
-            made = await installation.command("access", "tokens", "create", "--role", role)
-            made.check_returncode()
-        argv.append(f"SS_GOVERN_TOKEN={made.stdout.strip()}")
+        argv.append(f"SS_GOVERN_TOKEN={await installation.create_collector_token()}")
     if release:
         argv.append(f"PYTHONPATH={installed_release(release)}")
     argv += [*COMMAND, "telemetry", f"--server={installation.addresses('listen')}", "--dir=data"]
