@@ -9,9 +9,10 @@ from benchmarks.harness.load import LoadError
 from benchmarks.loads.idlers import IdleLink, Idler
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.topics import is_service, topic_of
+from ssgovern.transport.tls import TlsError
 from ssgovern.wire.pb import raw_pb2
 
-_CHECK_S = 10.0
+_CHECK_S, _RETRY_S = 10.0, 0.5
 
 
 class _NativeClient(Idler):
@@ -24,7 +25,14 @@ class _NativeClient(Idler):
 
     async def _open(self, link: IdleLink, port: int) -> None:
         link.on_push = self._on_push
-        await self._fleet.dial(self._program, port, lambda: link)
+        while True:
+            try:
+                await self._fleet.dial(self._program, port, lambda: link)
+                break
+            except TlsError:
+                # An overloaded node refuses the handshake, and the SDK tries again.
+                self._fleet.failures["connections failed"] += 1
+                await asyncio.sleep(_RETRY_S)
         await link.greet(self._secret, self._fleet.installation.program_token)
 
     def _on_push(self, push: raw_pb2.RawSnapshot | raw_pb2.RawDelta) -> None:
