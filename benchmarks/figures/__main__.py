@@ -4,7 +4,6 @@ A run needs an idle machine with two cores for about two hours. If a step fails,
 run the command again: it keeps the finished steps of the same commit.
 
     python -m benchmarks.figures --nacos-jar nacos/target/nacos-server.jar
-    python -m benchmarks.figures --steps starters
 """
 
 import argparse
@@ -19,27 +18,21 @@ from pathlib import Path
 
 from benchmarks.company.peer_servers import build_rnacos
 from benchmarks.figures.documents import PLAN, RESULT, ROOT, rendered
-from benchmarks.figures.tables import (
-    Figures,
-    MissingFigureError,
-    StoredRun,
-    figures_of,
-    with_newest,
-)
+from benchmarks.figures.tables import Figures, MissingFigureError, StoredRun, figures_of
 from benchmarks.harness import interpreter
 from benchmarks.harness.cpu import describe_machine
 from ssgovern.version import __version__
 
 _PACKAGES = {
-    "etcd": ("etcd-server", {"cluster-spread", "latency", "config-publishes"}),
-    "/usr/share/zookeeper/bin/zkServer.sh": ("zookeeper", {"zookeeper-port", "latency"}),
-    "wrk": ("wrk", {"gateway"}),
-    "/usr/sbin/nginx": ("nginx-light", {"gateway"}),
-    "/usr/sbin/mariadbd": ("mariadb-server-core", {"nacos-cluster"}),
-    "mvn": ("maven", {"gateway", "seata-port"}),
-    "pg_ctlcluster": ("postgresql", {"seata-port"}),
+    "etcd": "etcd-server",
+    "/usr/share/zookeeper/bin/zkServer.sh": "zookeeper",
+    "wrk": "wrk",
+    "/usr/sbin/nginx": "nginx-light",
+    "/usr/sbin/mariadbd": "mariadb-server-core",
+    "mvn": "maven",
+    "pg_ctlcluster": "postgresql",
 }
-"""The Debian package of each program, and the steps that need it."""
+"""The Debian package of each program that a step needs."""
 _VICTORIALOGS = ROOT / ".compat" / "telemetry" / "victorialogs" / "victoria-logs"
 
 
@@ -73,20 +66,15 @@ def _run_step(name: str, jar: Path, folder: Path, run: StoredRun) -> None:
     run["steps"][name] = measured
 
 
-def _measure(jar: Path, steps: list[str]) -> StoredRun:
-    needed = {
-        program: package for program, (package, users) in _PACKAGES.items() if users & {*steps}
-    }
-    commands = " ".join(command for name in steps for command in PLAN["steps"][name])
-    if missing := [package for program, package in needed.items() if not shutil.which(program)]:
+def _measure(jar: Path) -> StoredRun:
+    if missing := [package for program, package in _PACKAGES.items() if not shutil.which(program)]:
         sys.exit(f"Install the peers first: apt-get install {' '.join(missing)}")
-    if "--victorialogs" in commands and not _VICTORIALOGS.exists():
+    if not _VICTORIALOGS.exists():
         sys.exit("Build VictoriaLogs first: PYTHONPATH=tests/compat python -m installers.telemetry")
     if _git("status", "--porcelain", "--", "src", "benchmarks"):
         sys.exit("Commit src/ and benchmarks/ first, because the result names its commit.")
     try:
-        if "--rnacos" in commands:
-            build_rnacos()
+        build_rnacos()
     except FileNotFoundError as error:
         sys.exit(f"Install Rust first: {error}")
     machine = describe_machine(len(os.sched_getaffinity(0)))
@@ -101,13 +89,13 @@ def _measure(jar: Path, steps: list[str]) -> StoredRun:
     folder = ROOT / ".bench" / "figures" / run["commit"]
     folder.mkdir(parents=True, exist_ok=True)
     failures, begun_s = [], time.monotonic()
-    for number, name in enumerate(steps, 1):
+    for number, name in enumerate(PLAN["steps"], 1):
         try:
             _run_step(name, jar, folder, run)
         except MissingFigureError as error:
             failures.append(str(error))
         minutes = (time.monotonic() - begun_s) / 60
-        print(f"==> figures: step {number} of {len(steps)} after {minutes:.0f} min")
+        print(f"==> figures: step {number} of {len(PLAN['steps'])} after {minutes:.0f} min")
     if failures:
         sys.exit("\n".join(["Nothing is stored. Run the command again to repeat:", *failures]))
     return run
@@ -126,22 +114,11 @@ def main() -> None:
     choice.add_argument(
         "--stored", action="store_true", help="only write the tables, from the stored result"
     )
-    parser.add_argument(
-        "--steps",
-        nargs="+",
-        choices=PLAN["steps"],
-        metavar="STEP",
-        help="measure only these steps of rows.toml, and keep the others' stored figures",
-    )
-    asked = parser.parse_args()
-    if not asked.stored:
-        steps, jar = asked.steps or [*PLAN["steps"]], asked.nacos_jar or Path()
-        needing = [name for name in steps if any("{jar}" in step for step in PLAN["steps"][name])]
-        if needing and not jar.is_file():
-            parser.error(f"--nacos-jar must name a file, for the steps {', '.join(needing)}")
-        run = _measure(jar.resolve(), steps)
-        if asked.steps:
-            run = with_newest(json.loads(RESULT.read_text("utf-8")), run)
+    arguments = parser.parse_args()
+    if not arguments.stored:
+        if not (arguments.nacos_jar and arguments.nacos_jar.is_file()):
+            parser.error("--nacos-jar must name a file; with make, set NACOS_JAR")
+        run = _measure(arguments.nacos_jar.resolve())
         RESULT.write_text(json.dumps(run, indent=1, ensure_ascii=False) + "\n", "utf-8")
     for path, text in rendered(json.loads(RESULT.read_text("utf-8"))).items():
         path.write_text(text, "utf-8")

@@ -23,8 +23,7 @@ PLAN = cast("Plan", tomllib.loads(Path(__file__).with_name("rows.toml").read_tex
 
 def rendered(run: tables.StoredRun) -> dict[Path, str]:
     """Return the text that each document should have. Raises MissingFigureError."""
-    groups = PLAN["group"]
-    steps = tables.steps_of(run)
+    groups, steps = PLAN["group"], run["steps"]
     growth = steps["growth"] | steps["own-growth"] | steps["starter-growth"]
     lines = {
         "README.md": tables.readme_table(groups, run, "en"),

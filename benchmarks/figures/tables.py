@@ -42,8 +42,6 @@ class StoredRun(TypedDict):
     versions: list[str]
     steps: dict[str, dict[str, Figures]]
     """For each step, its figures by their title."""
-    others: NotRequired[list[StoredRun]]
-    """The runs of the steps that this run lacks."""
 
 
 class MissingFigureError(LookupError):
@@ -58,15 +56,6 @@ _ORIGIN = {
     " machine was {machine}. The peers were {peers}.",
     "zh": "这些数字来自 {date} 对版本 {version}（提交 {commit}）的一次运行。机器为 {machine}。"
     "对比对象为 {peers}。",
-}
-_OTHER = {
-    "en": "The steps {names} are from another run, of commit {commit} on {date}. Its machine was"
-    " {machine}.",
-    "zh": "步骤 {names} 来自 {date} 对提交 {commit} 的另一次运行。那次的机器为 {machine}。",
-}
-_UNMEASURED = {
-    "en": "The steps {names} have not been measured yet, so their rows are missing.",
-    "zh": "步骤 {names} 尚未测量，因此表中没有它们的行。",
 }
 _LEVEL_FACTOR_MAX = 1.1
 """One run cannot show who is ahead if the figures are closer than this."""
@@ -95,13 +84,8 @@ def _standing(ours: float, theirs: float, unit: Unit) -> Literal["ahead", "behin
     return "ahead" if is_better else "behind"
 
 
-def steps_of(run: StoredRun) -> dict[str, dict[str, Figures]]:
-    """Return the newest figures of each step."""
-    return {k: v for stored in (run, *run.get("others", ())) for k, v in stored["steps"].items()}
-
-
 def _cells(row: Row, run: StoredRun, language: Language) -> str:
-    (_, ours), *peers = figures_of(row, steps_of(run)[row["step"]]).items()
+    (_, ours), *peers = figures_of(row, run["steps"][row["step"]]).items()
     compared = []
     for name, theirs in peers:
         ratio = f" ({ours[0] / theirs[0]:.2f} ×)" if ours[0] and theirs[0] else ""
@@ -115,23 +99,12 @@ def page_table(groups: list[Group], run: StoredRun, language: Language) -> Itera
     what, compared, step = _COLUMNS[language]
     yield f"| {what} | {OURS} | {compared} | {step} |"
     yield "|---|---:|---|---|"
-    measured = steps_of(run)
     for group in groups:
-        if rows := [row for row in group["row"] if row["step"] in measured]:
-            yield f"| **{group[language]}** | | | |"
-        for row in rows:
+        yield f"| **{group[language]}** | | | |"
+        for row in group["row"]:
             yield f"| {row[language]} | {_cells(row, run, language)} | `{row['step']}` |"
     yield ""
     yield _ORIGIN[language].format(**run, peers=", ".join(run["versions"]))
-    for other in run.get("others", ()):
-        yield ""
-        yield _OTHER[language].format(
-            **other, names=", ".join(f"`{step}`" for step in other["steps"])
-        )
-    planned = dict.fromkeys(row["step"] for group in groups for row in group["row"])
-    if names := ", ".join(f"`{step_name}`" for step_name in planned if step_name not in measured):
-        yield ""
-        yield _UNMEASURED[language].format(names=names)
 
 
 def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Iterator[str]:
@@ -140,25 +113,12 @@ def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Ite
     yield f"| {what} | {OURS} | {compared} |"
     yield "|---|---:|---|"
     for row in (row for group in groups for row in group["row"] if "readme" in row):
-        if (measured := steps_of(run).get(row["step"])) is None:
-            continue
-        figures = figures_of(row, measured)
+        figures = figures_of(row, run["steps"][row["step"]])
         ours, compared_with = figures[OURS], []
         for peer in row.get("readme_peers", row["peers"][:1]):
             standing = _STANDINGS[language][_standing(ours[0], *figures[peer])].format(peer)
             compared_with.append(f"{standing}: {humane(*figures[peer])}")
         yield f"| {row['readme'][language]} | {humane(*ours)} | {'; '.join(compared_with)} |"
-
-
-def with_newest(run: StoredRun, newest: StoredRun) -> StoredRun:
-    """Keep only each step's newest figures, under the run that has the most of them."""
-    runs = [stored.copy() for stored in (run, *run.get("others", ()))]
-    for stored in runs:
-        stored["steps"] = {k: v for k, v in stored["steps"].items() if k not in newest["steps"]}
-        stored.pop("others", None)
-    first, *others = sorted([*runs, newest.copy()], key=lambda stored: -len(stored["steps"]))
-    first["others"] = [stored for stored in others if stored["steps"]]
-    return first
 
 
 def with_table(document: str, lines: Iterator[str], name: str = "this table") -> str:

@@ -22,7 +22,7 @@ def test_the_documents_show_the_stored_result() -> None:
 
 def test_the_page_shows_every_peer_that_was_measured() -> None:
     """Regression: Traefik was ahead of our gateway in the stored result, but in no row."""
-    steps = tables.steps_of(json.loads(documents.RESULT.read_text("utf-8")))
+    steps = json.loads(documents.RESULT.read_text("utf-8"))["steps"]
     rows = [row for group in documents.PLAN["group"] for row in group["row"]]
     for name, measured in steps.items():
         shown = {"ss-govern"}
@@ -76,43 +76,3 @@ def test_a_missing_or_ambiguous_figure_is_an_error(titles: list[str], reason: st
     """A row is never published without its peer, or from the wrong result."""
     with pytest.raises(tables.MissingFigureError, match=reason):
         tables.figures_of(ROW, {title: {"ss-govern": (1.0, "/s")} for title in titles})
-
-
-def test_a_step_that_is_measured_again_names_its_own_run() -> None:
-    """The table has its newest figure, and no longer names a run without any figure."""
-
-    def run_of(commit: str, ours: float, names: str = "s") -> tables.StoredRun:
-        figures: tables.Figures = {"etcd": (100.0, "/s"), "ss-govern": (ours, "/s")}
-        steps = {name: {"a: rate": figures} for name in names}
-        return tables.StoredRun(
-            version="1", commit=commit, date="d", machine="m", versions=[], steps=steps
-        )
-
-    run = run_of("a", 1, "stu")
-    for newest in (run_of("b", 2), run_of("c", 300), run_of("d", 4, "tu")):
-        run = tables.with_newest(run, newest)
-    text = "\n".join(tables.page_table([tables.Group(en="G", zh="组", row=[ROW])], run, "en"))
-    assert "(3.00 ×)" in text
-    assert "`s` are from another run, of commit c" in text
-    assert "one run of version 1 (commit d)" in text
-    assert "commit a" not in text
-    assert "commit b" not in text
-
-
-def test_a_step_that_was_never_measured_is_named_and_has_no_rows() -> None:
-    """A new step can be committed before its first run, and the page says that it is missing."""
-    figures: tables.Figures = {"etcd": (100.0, "/s"), "ss-govern": (1.0, "/s")}
-    run = tables.StoredRun(
-        version="1",
-        commit="a",
-        date="d",
-        machine="m",
-        versions=[],
-        steps={"s": {"a: rate": figures}},
-    )
-    new = tables.Row(step="new", title="t", en="Reads", zh="读", readme={"en": "Reads"})
-    groups = [tables.Group(en="G", zh="组", row=[ROW]), tables.Group(en="New", zh="新", row=[new])]
-    *lines, last = tables.page_table(groups, run, "en")
-    assert [line.split("|")[1].strip() for line in lines[2:] if "|" in line] == ["**G**", "Writes"]
-    assert last.startswith("The steps `new` have not been measured")
-    assert "Reads" not in "".join(tables.readme_table(groups, run, "en"))
