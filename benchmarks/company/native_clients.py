@@ -29,9 +29,9 @@ class _NativeClient(Idler):
             try:
                 await self._fleet.dial(self._program, port, lambda: link)
                 break
-            except TlsError:
+            except TlsError as error:
                 # An overloaded node refuses the handshake, and the SDK tries again.
-                self._fleet.failures["connections failed"] += 1
+                self._fleet.count_failure("connections", error)
                 await asyncio.sleep(_RETRY_S)
         await link.greet(self._secret, self._fleet.installation.program_token)
 
